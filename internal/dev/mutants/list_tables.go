@@ -74,7 +74,7 @@ var tablesMutants = []mutant{
 	},
 	{
 		name:  "tables: a function is repeated without its tenant",
-		edits: []edit{{"cache/tables/identify.go", "err == nil && text == key.callText", "err == nil || text == key.callText"}},
+		edits: []edit{{"cache/tables/verify.go", "return a.f.canRepeat(*key.(*call))", "return true"}},
 		test:  "TestCacheKey_KeepsTenantsApartAlsoInAudits", in: "./cache/tables",
 	},
 	{
@@ -94,7 +94,7 @@ var tablesMutants = []mutant{
 	},
 	{
 		name:  "tables: a goroutine of a loader gets cached results",
-		edits: []edit{{"cache/tables/direct.go", "caller.Writer|caller.Loader", "caller.Writer"}},
+		edits: []edit{{"cache/internal/engine/loading/runner.go", "return caller.Loader", "return caller.Reader"}},
 		test:  "TestWrap_LoadersAndUpdatesCallTheOriginal", in: "./cache/tables",
 	},
 	{
