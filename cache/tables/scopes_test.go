@@ -63,6 +63,30 @@ func TestWrap_ACallerThatIsNotAReaderLosesNoUpdate(t *testing.T) {
 		"the same with other labels": inGet(func(ctx context.Context, in instance, f work) {
 			_ = in.Write(ctx, succeeding(func(context.Context) { pprof.Do(ctx, pprof.Labels("step", "save"), f) }))
 		}),
+		"a goroutine after a Write in a GET": inGet(func(ctx context.Context, in instance, f work) {
+			var outliving sync.WaitGroup
+			defer outliving.Wait()
+			written := make(chan struct{})
+			defer close(written)
+			_ = in.Write(ctx, succeeding(func(context.Context) {
+				outliving.Go(func() {
+					<-written
+					f(ctx)
+				})
+			}))
+		}),
+		"a worker of a GET during a Write": inGet(func(ctx context.Context, in instance, f work) {
+			var worker sync.WaitGroup
+			writing := make(chan struct{})
+			worker.Go(func() {
+				<-writing
+				f(ctx)
+			})
+			_ = in.Write(ctx, succeeding(func(context.Context) {
+				close(writing)
+				worker.Wait()
+			}))
+		}),
 	}
 	for name, run := range callers {
 		for way, call := range waysToCall {
@@ -120,6 +144,49 @@ func TestRead_CostsOnlyAQueryOnceOtherLabelsAreSet(t *testing.T) {
 					t.Errorf("%d queries with the context, and %d without", with, without)
 				}
 			})
+		}))
+	})
+}
+
+// Such a loader got a cached result, and kept it for the TTL of its own cache.
+func TestRead_DoesNotServeALoaderThatHasItsContextAndOtherLabels(t *testing.T) {
+	for _, tracked := range []bool{false, true} {
+		asJob(t, func(t *testing.T, w *world) {
+			in := w.outdated()
+			above, err := cache.New[int, string](in.Client(), "above", nil, cache.Policy{TTL: time.Hour, TrackDependencies: tracked})
+			must(t, err)
+			in.serve("GET", handle(func(request context.Context) {
+				load := func(context.Context) (name string, _ error) {
+					pprof.Do(request, pprof.Labels("step", "load"), func(ctx context.Context) { name = nameOf(ctx, in) })
+					return name, nil
+				}
+				fetched, _ := above.Fetch(request, 1, load)
+				updated, _ := above.Update(request, 2, load)
+				if afterwards, _ := load(request); fetched != "eve" || updated != "eve" || afterwards != "ada" {
+					t.Errorf("tracked = %t: got %q and %q, and then %q outside the loader", tracked, fetched, updated, afterwards)
+				}
+			}))
+		})
+	}
+}
+
+func TestWrite_BypassesATrackedCacheAboveAFunction(t *testing.T) {
+	asJob(t, func(t *testing.T, w *world) {
+		in := w.instance()
+		loader := cache.Single(func(ctx context.Context, _ int) (string, error) { return nameOf(ctx, in), nil })
+		above, err := cache.New(in.Client(), "above", loader, cache.Policy{TTL: time.Hour, TrackDependencies: true})
+		must(t, err)
+		w.counting(func() { _, _ = above.Get(t.Context(), 1) })
+		in.serve("POST", handle(func(ctx context.Context) {
+			for i, ctx := range []context.Context{ctx, context.Background()} {
+				want := strings.Repeat("eve", i+1)
+				w.log.Freeze(true)
+				w.rename(want)
+				if got, err := above.Get(ctx, 1); got != want {
+					t.Errorf("got %q, %v, want %q", got, err, want)
+				}
+			}
+			w.log.Freeze(false)
 		}))
 	})
 }

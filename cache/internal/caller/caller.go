@@ -29,6 +29,7 @@ type Scope struct {
 
 	inherited Role         // Writer and Loader, if an enclosing scope has them
 	writers   atomic.Int32 // the running writers directly inside it
+	inner     atomic.Int32 // the scopes directly inside it that are running, or have left a goroutine that may write
 	ended     atomic.Bool
 }
 
@@ -54,14 +55,36 @@ func RunFor(ctx context.Context, role Role, calls any, f func(context.Context)) 
 	if calls == nil {
 		s.Calls = outer.Calls()
 	}
-	if role == Writer { // its goroutines may use the context of a reader around it
-		outer.addWriters(1)
-		defer outer.addWriters(-1)
-	}
+	outer.ofContext.enter(s)
+	outer.ofGoroutine.enter(s)
+	defer outer.ofContext.leave(s)
+	defer outer.ofGoroutine.leave(s)
 	defer s.ended.Store(true)
 	unmark := markGoroutine(s)
 	defer unmark()
 	f(context.WithValue(ctx, Key{}, s))
+}
+
+// enter records that another scope begins inside s, which may be nil.
+func (s *Scope) enter(other *Scope) {
+	if s == nil {
+		return
+	}
+	s.inner.Add(1)
+	if other.Role == Writer { // a worker that s has started may do its work
+		s.writers.Add(1)
+	}
+}
+
+// leave records the end of that scope. The goroutines of a writer can outlive it, and so its mark.
+func (s *Scope) leave(other *Scope) {
+	switch {
+	case s == nil:
+	case other.Role == Writer:
+		s.writers.Add(-1)
+	case other.inner.Load() == 0:
+		s.inner.Add(-1)
+	}
 }
 
 // roles returns the roles of a scope, which may be nil. Only those that allow cached results end with it.
@@ -91,6 +114,10 @@ func (c Caller) Roles() Role {
 	if own.Has(Tracker) && !passed.Has(Tracker) {
 		own = own&^Tracker | Loader
 	}
+	mayHaveLostMark := c.ofGoroutine == nil && c.ofContext != nil && c.ofContext.inner.Load() > 0
+	if mayHaveLostMark { // of an inner scope, whose code has captured this context
+		passed &^= Reader | Tracker
+	}
 	return passed | own
 }
 
@@ -102,12 +129,4 @@ func (c Caller) Calls() any {
 		}
 	}
 	return nil
-}
-
-func (c Caller) addWriters(n int32) {
-	for _, s := range [...]*Scope{c.ofGoroutine, c.ofContext} {
-		if s != nil {
-			s.writers.Add(n)
-		}
-	}
 }

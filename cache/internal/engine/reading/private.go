@@ -37,12 +37,12 @@ func (r *Reader) replaceUnsuitable(ctx context.Context, p *Plan, ops []*Op) {
 	}
 }
 
-// MustBypass reports whether the cache has entries that a feed invalidates, and the caller would keep what it builds from them.
-// The feed would not invalidate that.
+// MustBypass reports whether the cache has entries that a feed invalidates, and the caller may keep or save what it builds from
+// them. The feed would not invalidate that.
 func (r *Reader) MustBypass(ctx context.Context) bool {
 	if !r.Kind.Tracked || !r.FollowsFeed.Load() {
 		return false
 	}
 	m := mode.Of(ctx)
-	return !m.Bypasses() && (m.Excluded || caller.Of(ctx).Roles().Has(caller.Loader))
+	return !m.Bypasses() && (m.Excluded || caller.Of(ctx).Roles().Has(caller.Loader|caller.Writer))
 }
