@@ -188,8 +188,8 @@ func TestAudit_IsRareAndSparesShortTests(t *testing.T) {
 		least, most int64
 	}{
 		"a short test":  {tables.TTL(time.Hour), 0, 100, 9 * time.Second, 0, 0},
-		"one a second":  {tables.TTL(time.Hour), 0, 100, 30 * time.Second, 18, 20},
-		"a higher rate": {tables.AuditRate(1), 0, 1, 40 * time.Second, 28, 30},
+		"many hits":     {tables.TTL(time.Hour), 0, 100, 40 * time.Second, 18, 20},
+		"a higher rate": {tables.AuditRate(1), 0, 1, 55 * time.Second, 28, 30},
 		"a slow query":  {tables.TTL(time.Hour), time.Second, 100, 45 * time.Second, 2, 2},
 		"off":           {tables.AuditRate(cache.Off), 0, 100, 20 * time.Second, 0, 0},
 		"zero":          {tables.AuditRate(0), 0, 100, 20 * time.Second, 0, 0},

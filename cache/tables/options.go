@@ -45,7 +45,7 @@ func AllowStale() Option { return optionFunc(func(s *settings) { s.allowStale = 
 // none are. The default is 0.02, unless the TTL is below 15 seconds.
 //
 // A sampled caller runs the original, and gets that result. Audits begin ten seconds after the function's first hit, with gaps that
-// double up to that rate. At most one a second begins, and fewer if the query takes over 50 ms. A result that differs, and is still
+// double up to that rate. At most 40 a minute begin, and fewer if the query takes over 75 ms. A result that differs, and is still
 // cached eight seconds later although the feed has caught up, is invalidated, logged and reported by Check. After two of those with
 // pgfeed or mysqlfeed, the process stops caching the function for ten minutes, and for twice as long each further time.
 func AuditRate(rate float64) Option {

@@ -13,7 +13,7 @@ const (
 	warmUpTime = 10 * time.Second
 
 	// Each auditInterval has at most one audit, which is followed by a pause of at least restFactor times its query, up to maxRest.
-	auditInterval = time.Second
+	auditInterval = 1500 * time.Millisecond
 	restFactor    = 20
 	maxRest       = 20 * time.Second
 	// maxDraw is the part of an interval in which its audit is chosen.
