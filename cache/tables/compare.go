@@ -26,18 +26,27 @@ func (f *function) equalEntries(a, b deepcopy.Source) bool {
 	return len(f.ignored.Load().differences(a, b)) == 0
 }
 
+// precision is how much of each number, string or other scalar a comparison uses.
+type precision uint8
+
+const (
+	exact     precision = iota
+	unordered           // what the order of the rows in an aggregate cannot change: the bytes in any order, and seven digits of a float
+	shapeOnly           // nothing, which leaves the lengths of slices and maps, and which pointers are nil
+)
+
 // equalInAnyOrder compares two entries, except in the order of their slices and in what differences skips.
-func (ignored ignoredFields) equalInAnyOrder(a, b deepcopy.Source) bool {
+func (ignored ignoredFields) equalInAnyOrder(a, b deepcopy.Source, p precision) bool {
 	seed := maphash.MakeSeed()
 	skips := skippedInEither(a, b)
 	parts := func(entry deepcopy.Source) map[uint64]int {
 		root := reflect.ValueOf(entry.Value)
-		whole := valueHash{ignored: ignored, skips: skips, seed: seed, known: map[reference]uint64{}, open: map[reference]bool{}}
+		whole := valueHash{ignored: ignored, skips: skips, seed: seed, precision: p, known: map[reference]uint64{}, open: map[reference]bool{}}
 		sum := whole.of(root)
 		if !whole.cyclic {
 			return map[uint64]int{sum: 1}
 		}
-		divided := valueHash{ignored: ignored, skips: skips, seed: seed, known: map[reference]uint64{}, open: map[reference]bool{}, step: 1}
+		divided := valueHash{ignored: ignored, skips: skips, seed: seed, precision: p, known: map[reference]uint64{}, open: map[reference]bool{}, step: 1}
 		return divided.ofParts(root)
 	}
 	return maps.Equal(parts(a), parts(b))
@@ -45,12 +54,13 @@ func (ignored ignoredFields) equalInAnyOrder(a, b deepcopy.Source) bool {
 
 // valueHash hashes a value. It adds up the hashes of the elements whose order has no effect.
 type valueHash struct {
-	ignored ignoredFields
-	skips   func(reflect.Value) bool
-	seed    maphash.Seed
-	known   map[reference]uint64
-	open    map[reference]bool // those that are being hashed
-	cyclic  bool               // one of those has been reached again, or they would overflow the stack
+	ignored   ignoredFields
+	skips     func(reflect.Value) bool
+	seed      maphash.Seed
+	precision precision
+	known     map[reference]uint64
+	open      map[reference]bool // those that are being hashed
+	cyclic    bool               // one of those has been reached again, or they would overflow the stack
 
 	step  int // what each pointer, slice or map adds to the depth; 0 unless the value is divided into parts
 	depth int
@@ -84,10 +94,14 @@ func (h *valueHash) of(v reflect.Value) uint64 {
 	switch kind := v.Kind(); {
 	case !v.IsValid(), h.skips(v), kind == reflect.Func, kind == reflect.Chan, kind == reflect.UnsafePointer:
 		return 0
+	case h.precision == shapeOnly && isScalar(v):
+		return 0
 	case v.CanInt():
 		return uint64(v.Int())
 	case v.CanUint():
 		return v.Uint()
+	case v.CanFloat() && h.precision == unordered:
+		return uint64(math.Float32bits(float32(v.Float())))
 	case v.CanFloat():
 		return math.Float64bits(v.Float())
 	case v.CanComplex():
@@ -95,17 +109,34 @@ func (h *valueHash) of(v reflect.Value) uint64 {
 	case kind == reflect.Bool:
 		return maphash.Comparable(h.seed, v.Bool())
 	case kind == reflect.String:
-		return maphash.String(h.seed, v.String())
+		return h.ofText([]byte(v.String()))
+	case isBytes(v.Type()):
+		return h.ofText(v.Bytes())
 	case kind == reflect.Interface && !v.IsNil():
 		return h.pair(maphash.Comparable(h.seed, v.Elem().Type()), h.of(v.Elem()))
 	case kind == reflect.Interface:
 		return 0
 	case kind == reflect.Struct:
 		return h.ofStruct(v)
-	case kind == reflect.Array, isBytes(v.Type()):
-		return h.ofSequence(v)
+	case kind == reflect.Array:
+		return h.ofArray(v)
 	}
 	return h.ofReference(v)
+}
+
+func isScalar(v reflect.Value) bool {
+	isNumber := v.CanInt() || v.CanUint() || v.CanFloat() || v.CanComplex()
+	return isNumber || v.Kind() == reflect.Bool || v.Kind() == reflect.String || isBytes(v.Type()) || v.Type() == timeType
+}
+
+func (h *valueHash) ofText(text []byte) (sum uint64) {
+	if h.precision == exact {
+		return maphash.Bytes(h.seed, text)
+	}
+	for _, b := range text {
+		sum += maphash.Comparable(h.seed, b)
+	}
+	return sum
 }
 
 var timeType = reflect.TypeFor[time.Time]()
@@ -127,10 +158,7 @@ func (h *valueHash) ofStruct(v reflect.Value) (sum uint64) {
 
 var locationType = reflect.TypeFor[*time.Location]()
 
-func (h *valueHash) ofSequence(v reflect.Value) (sum uint64) {
-	if isBytes(v.Type()) {
-		return maphash.Bytes(h.seed, v.Bytes())
-	}
+func (h *valueHash) ofArray(v reflect.Value) (sum uint64) {
 	for i := range v.Len() {
 		sum = h.pair(sum, h.of(v.Index(i)))
 	}

@@ -23,7 +23,7 @@ func TestEqualInAnyOrder_CountsEqualPartsOfAValueWithACycle(t *testing.T) {
 		return deepcopy.Source{Value: n}
 	}
 	for depth := range 2 * partDepth {
-		if (ignoredFields{}).equalInAnyOrder(build(depth, 1), build(depth, 2)) {
+		if (ignoredFields{}).equalInAnyOrder(build(depth, 1), build(depth, 2), exact) {
 			t.Errorf("a change at the depth %d has no effect", depth)
 		}
 	}
@@ -39,7 +39,7 @@ func TestEqualInAnyOrder_BoundsItsStack(t *testing.T) {
 		return deepcopy.Source{Value: n}
 	}
 	defer debug.SetMaxStack(debug.SetMaxStack(32 << 20))
-	if (ignoredFields{}).equalInAnyOrder(build(1), build(2)) {
+	if (ignoredFields{}).equalInAnyOrder(build(1), build(2), exact) {
 		t.Error("the chains are equal")
 	}
 }

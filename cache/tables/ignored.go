@@ -8,7 +8,6 @@ import (
 	"strings"
 
 	"github.com/go-nearside/nearside/cache/internal/deepcopy"
-	"github.com/go-nearside/nearside/internal/codec"
 )
 
 // ignoredFields holds the folded names of the fields of a result that may be stale, because they hold an ignored column.
@@ -62,22 +61,18 @@ func (ignored ignoredFields) addColumn(result reflect.Type, column string) (hasF
 	return len(exact) > 0
 }
 
-// ignoredMayExplain reports whether an ignored column can have changed the other fields of a result. Any may hold it if none has its
-// name. It can also select or sort the rows, and a field can be computed from it.
-func (f *function) ignoredMayExplain(cached, loaded deepcopy.Source, fields []string) (may bool) {
-	ignored := *f.ignored.Load()
+// mayExplain reports whether an ignored column can have changed the other fields of a result. It can select or sort the rows, and a
+// field can be computed from it.
+func (ignored ignoredFields) mayExplain(cached, loaded deepcopy.Source, fields []string) bool {
 	if len(ignored) == 0 {
 		return false
 	}
-	otherRows := loaded.Value == nil || slices.Contains(fields, codec.WholeValue)
-	if f.unnamed.Load() || otherRows || slices.ContainsFunc(fields, ignored.endsPath) {
+	otherRows := loaded.Value == nil || !ignored.equalInAnyOrder(cached, loaded, shapeOnly)
+	if otherRows || slices.ContainsFunc(fields, ignored.endsPath) {
 		return true
 	}
-	err := codec.Call(func() error {
-		may = len(ignoredFields{}.differences(cached, loaded)) != len(fields) // it has changed too
-		return nil
-	})
-	return may || err != nil
+	changedToo := len(ignoredFields{}.differences(cached, loaded)) != len(fields)
+	return changedToo
 }
 
 // endsPath reports whether a path ends like an ignored field, as .AuthorSeenAt does.

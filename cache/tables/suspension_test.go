@@ -189,20 +189,56 @@ func TestAudit_FailuresNeverStopTheCaching(t *testing.T) {
 }
 
 func TestAudit_AnIgnoredColumnNeverStopsTheCaching(t *testing.T) {
-	type row struct{ ID, SeenAt, AuthorSeenAt, Joined int64 }
+	type row struct {
+		ID, SeenAt, AuthorSeenAt, Joined int64
+		Online                           []string
+		Next                             *row
+	}
 	for name, test := range map[string]struct {
 		rows     func(query int64) []row
 		suspends bool
 	}{
-		"it sorts the rows":   {func(n int64) []row { return []row{{ID: n, SeenAt: n}} }, false},
-		"it selects the rows": {func(n int64) []row { return make([]row, n) }, false},
-		"a self-join":         {func(n int64) []row { return []row{{AuthorSeenAt: n}} }, false},
-		"a forgotten join":    {func(n int64) []row { return []row{{Joined: n}} }, true},
+		"it sorts the rows":        {func(n int64) []row { return []row{{ID: n, SeenAt: n}} }, false},
+		"it selects the rows":      {func(n int64) []row { return make([]row, n) }, false},
+		"it selects inner rows":    {func(n int64) []row { return []row{{Online: make([]string, n)}} }, false},
+		"it decides an outer join": {func(n int64) []row { return []row{{Next: []*row{nil, {}}[n%2]}} }, false},
+		"a self-join":              {func(n int64) []row { return []row{{AuthorSeenAt: n}} }, false},
+		"a forgotten join":         {func(n int64) []row { return []row{{Joined: n}} }, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inWorld(t, func(t *testing.T, w *world) {
 				set := w.newSet(cache.Config{})
 				get := tables.Wrap(set, "get", func() ([]row, error) { return test.rows(w.queries.Add(1)), nil }, anyUser.Ignore("seen_at"))
+				w.start(set)
+				steadily(45*time.Second, func() { _, _ = get() })
+				mismatches := set.Client().Caches()[0].Stats().AuditMismatches
+				if got := findings(set); strings.Contains(got, "is not cached until") != test.suspends || mismatches < 2 {
+					t.Errorf("%d mismatches, with the findings %s", mismatches, got)
+				}
+			})
+		})
+	}
+}
+
+func TestAudit_AnotherOrderInAnAggregateNeverStopsTheCaching(t *testing.T) {
+	rotated := func(n int64) string {
+		names := strings.Split("ada,eve,bob,joe,kim,lee,max", ",")
+		return strings.Join(slices.Concat(names[n%7:], names[:n%7]), ",")
+	}
+	for name, test := range map[string]struct {
+		result   func(query int64) any
+		suspends bool
+	}{
+		"string_agg":     {func(n int64) any { return rotated(n) }, false},
+		"json_agg":       {func(n int64) any { return []byte(rotated(n)) }, false},
+		"a sum":          {func(n int64) any { return 0.6 + float64(n)*1e-15 }, false},
+		"another string": {func(n int64) any { return fmt.Sprint("v", n) }, true},
+		"another price":  {func(n int64) any { return 1000 + float64(n)/100 }, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inWorld(t, func(t *testing.T, w *world) {
+				set := w.newSet(cache.Config{})
+				get := tables.Wrap(set, "get", func() (any, error) { return test.result(w.queries.Add(1)), nil }, anyUser)
 				w.start(set)
 				steadily(45*time.Second, func() { _, _ = get() })
 				mismatches := set.Client().Caches()[0].Stats().AuditMismatches
