@@ -55,7 +55,7 @@ const (
 	sectionFill         // the first bytes of the fill id, less writtenPrefix
 	sectionFresh        // milliseconds to add to those in the header
 	sectionDependencies // the length of the list
-	sectionLookups
+	sectionLookups      // a lookups.Filter
 	sectionCount
 )
 
@@ -95,7 +95,7 @@ func (f *Frame) appendCompact(dst []byte) []byte {
 		sectionCompanion:    f.CompanionOf,
 		sectionFill:         f.Fill >> compactFillBits,
 		sectionDependencies: uint64(len(f.Dependencies)),
-		sectionLookups:      uint64(f.Lookups),
+		sectionLookups:      f.Lookups,
 	}
 	fresh := uint64(max(0, f.FreshUntil-f.LoadedAt) / 1000)
 	if fresh > maxCompactFresh {
@@ -170,7 +170,7 @@ func (f *Frame) parseCompact(raw string) (err error) {
 		Version:      sections[sectionVersion],
 		Tags:         sections[sectionTags],
 		Dependencies: body[:sections[sectionDependencies]],
-		Lookups:      uint16(sections[sectionLookups]),
+		Lookups:      sections[sectionLookups],
 		Payload:      body[sections[sectionDependencies]:],
 		Compact:      true,
 		checksum:     sum&^checksumMask | (sum-uint32(len(raw)))&checksumMask,
@@ -189,8 +189,7 @@ func (f *Frame) parseCompact(raw string) (err error) {
 // inRange reports whether the sections of a frame fit into their fields. body is the length of what follows them.
 func inRange(sections *[sectionCount]uint64, body int) bool {
 	longestTime := max(sections[sectionFresh], sections[sectionStale])
-	widestShort := max(sections[sectionSchema], sections[sectionLookups])
-	return sections[sectionDependencies] <= uint64(body) && widestShort <= math.MaxUint16 && longestTime <= FarFuture/1000
+	return sections[sectionDependencies] <= uint64(body) && sections[sectionSchema] <= math.MaxUint16 && longestTime <= FarFuture/1000
 }
 
 // cutSections parses the sections at the start of text, and returns what follows them.

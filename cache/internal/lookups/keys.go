@@ -9,27 +9,12 @@ package lookups
 
 import (
 	"context"
-	"hash/fnv"
 	"reflect"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 )
-
-// Mask is a set of context keys, as a Bloom filter of their names. Entries store it, so bitsOf must not change.
-type Mask uint16
-
-// bitsOf returns the two bits that stand for a name.
-func bitsOf(name string) Mask {
-	const width = 16
-	hash := fnv.New32a()
-	_, _ = hash.Write([]byte(name)) // never fails
-	sum := hash.Sum32()
-	first := sum % width
-	second := (first + 1 + sum/width%(width-1)) % width
-	return 1<<first | 1<<second
-}
 
 // Cause tells why a lookup has made a call private.
 type Cause uint8
@@ -70,12 +55,13 @@ const maxKeys = 256
 type knownKey struct {
 	key      any
 	name     *keyName // nil in Keys.overflow
-	bits     Mask
+	bit      Mask
+	stored   Filter
 	declared atomic.Bool
 	uses     [UnknownKey + 1]atomic.Pointer[Use] // the latest with each cause
 }
 
-func (k *knownKey) isIn(m Mask) bool { return m&k.bits == k.bits }
+func (k *knownKey) isIn(m Mask) bool { return m&k.bit != 0 }
 
 // causeOf returns the cause for a value that is private.
 func (k *knownKey) causeOf(v value) Cause {
@@ -111,7 +97,7 @@ func (ks *Keys) find(key any) *knownKey {
 		return nil
 	}
 	name := ks.Allowed.nameFor(key)
-	added := &knownKey{key: key, name: name, bits: bitsOf(name.text)}
+	added := &knownKey{key: key, name: name, bit: bitOf(len(all)), stored: filterOf(name.text)}
 	ks.known.Store(new(append(slices.Clip(all), added)))
 	return added
 }
@@ -180,7 +166,7 @@ func (ks *Keys) Learned() bool { return ks.learned.Load() }
 func (ks *Keys) Undeclared() (m Mask) {
 	for _, k := range ks.all() {
 		if k.isIn(ks.Seen()) && !ks.isDeclared(k) {
-			m |= k.bits
+			m |= k.bit
 		}
 	}
 	return m
@@ -189,17 +175,6 @@ func (ks *Keys) Undeclared() (m Mask) {
 // HasTransaction reports whether a context has a transaction under any known key.
 func (ks *Keys) HasTransaction(ctx context.Context) bool {
 	return slices.ContainsFunc(ks.all(), func(k *knownKey) bool { return classify(ctx.Value(k.key)).kind == transaction })
-}
-
-// Knows reports whether loads in this process have looked up all keys of a mask. Only then can Carried check it.
-func (ks *Keys) Knows(m Mask) bool {
-	var known Mask
-	for _, k := range ks.all() {
-		if k.isIn(m) {
-			known |= k.bits
-		}
-	}
-	return known == m
 }
 
 // Privacy tells why a call is not cached.
@@ -239,5 +214,5 @@ func (ks *Keys) Suit(ctx context.Context, entry Mask) bool {
 	if ks.Carried(ctx, latest) != Shared {
 		return false
 	}
-	return entry == 0 || entry == latest || ks.Knows(entry) && ks.Carried(ctx, entry) == Shared
+	return entry == 0 || entry == latest || entry.Known() && ks.Carried(ctx, entry) == Shared
 }

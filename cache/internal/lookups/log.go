@@ -105,9 +105,9 @@ func (ks *Keys) Judge(l *Log, outcome Outcome, coverageOf func(key, result any) 
 		case coverage == Differs:
 			refuse(k, v, Contradicted)
 		case !ks.isDeclared(k), v.kind == pool:
-			verdict.Absent |= k.bits
+			verdict.Absent |= k.bit
 		}
-		all |= k.bits
+		all |= k.bit
 	}
 	if outcome != Failed && all&^ks.Seen() != 0 {
 		ks.seen.Or(uint32(all))

@@ -48,7 +48,7 @@ func TestNameOf_IsStable(t *testing.T) {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}
-	if got := bitsOf("tenant"); got != 0x120 {
+	if got := filterOf("tenant"); got != 0x400200040a8044 {
 		t.Errorf("got %#x", got)
 	}
 }
@@ -114,6 +114,24 @@ func TestAllowed_DeclaresOnlyOneOfTwoKeysWithTheSameName(t *testing.T) {
 		}
 		if got := judge(ks, FoundRow, request, "r1").Private; got != want {
 			t.Errorf("%T: private = %t once the name is ambiguous", declared, got)
+		}
+	}
+}
+
+func TestMaskOf_NamesTheSameKeysInAProcessThatHasLearnedThemInAnotherOrder(t *testing.T) {
+	const keys = 2 * lastBit
+	writer, reader := newKeys(), newKeys()
+	for i := range keys {
+		judge(reader, Described, numberKey(keys-1-i), nil)
+	}
+	for i := range keys {
+		stored := writer.FilterOf(judge(writer, Described, numberKey(i), nil).Absent)
+		carrying := context.WithValue(t.Context(), numberKey(i), "acme")
+		if m := reader.MaskOf(stored); !reader.Suit(t.Context(), m) || reader.Suit(carrying, m) {
+			t.Errorf("key %d: got the mask %#x", i, m)
+		}
+		if unknown := newKeys(); unknown.Suit(t.Context(), unknown.MaskOf(stored)) {
+			t.Errorf("key %d: a new process serves the entry", i)
 		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/go-nearside/nearside/cache/internal/frame"
 	"github.com/go-nearside/nearside/cache/internal/keys"
 	"github.com/go-nearside/nearside/cache/internal/local"
+	"github.com/go-nearside/nearside/cache/internal/lookups"
 	"github.com/go-nearside/nearside/internal/servertime"
 	"github.com/go-nearside/nearside/internal/transport"
 )
@@ -230,6 +231,8 @@ type Fill struct {
 	Nil     bool
 	// Dependencies is a list from package depend, or "". An entry with one has the compact format.
 	Dependencies string
+	// Lookups has the keys of Entry.Lookups. An entry with any has that format too.
+	Lookups lookups.Filter
 	// Placeholder, unless it is 0, is the origin of a new placeholder; see placeholder.go.
 	Placeholder uint64
 
@@ -253,7 +256,7 @@ type Fill struct {
 
 // Digest returns local.Entry.Digest for a value or its absence.
 func (f *Fill) Digest(negative bool) uint64 {
-	return digest(negative, f.Nil, f.Payload, f.Dependencies, f.Entry.Lookups)
+	return digest(negative, f.Nil, f.Payload, f.Dependencies, f.Lookups)
 }
 
 // limitTTL applies Expires at a time.

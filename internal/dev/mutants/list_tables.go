@@ -118,6 +118,21 @@ var tablesMutants = []mutant{
 		test:  "TestAudit_StopsCachingOnlyIfTheDeclarationsMustBeWrong", in: "./cache/tables",
 	},
 	{
+		name:  "tables: a loader without its mark counts as the reader whose context it has",
+		edits: []edit{{"cache/internal/caller/caller.go", "if mayHaveLostMark {", "if false && mayHaveLostMark {"}},
+		test:  "TestRead_DoesNotServeALoaderThatHasItsContextAndOtherLabels", in: "./cache/tables",
+	},
+	{
+		name:  "tables: the order of an aggregate stops the caching",
+		edits: []edit{{"cache/tables/audit.go", "loaded, unordered)", "loaded, exact)"}},
+		test:  "TestAudit_AnotherOrderInAnAggregateNeverStopsTheCaching", in: "./cache/tables",
+	},
+	{
+		name:  "context: a process takes one key for another",
+		edits: []edit{{"cache/internal/lookups/mask.go", "bitsPerName = 8", "bitsPerName = 1"}},
+		test:  "TestPrivate_ANewProcessDoesNotTakeOneKeyForAnother", in: "./cache/internal/suite/read",
+	},
+	{
 		name:  "tables: a late feed stops the caching",
 		edits: []edit{{"cache/tables/audit.go", "t != nil && t.waits && ", "t != nil && "}},
 		test:  "TestAudit_StopsCachingOnlyIfTheDeclarationsMustBeWrong", in: "./cache/tables",
@@ -139,7 +154,7 @@ var tablesMutants = []mutant{
 	},
 	{
 		name:  "context: an entry does not store its lookups",
-		edits: []edit{{"cache/internal/store/redis_fill.go", "uint16(fill.Entry.Lookups)", "0"}},
+		edits: []edit{{"cache/internal/store/redis_fill.go", "uint64(fill.Lookups)", "0"}},
 		test:  "TestPrivate_EachCallerGetsWhatItWouldLoad", in: "./cache/internal/suite/read",
 	},
 	{

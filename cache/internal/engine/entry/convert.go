@@ -12,6 +12,7 @@ import (
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
 	"github.com/go-nearside/nearside/cache/internal/engine/tiers"
 	"github.com/go-nearside/nearside/cache/internal/local"
+	"github.com/go-nearside/nearside/cache/internal/lookups"
 	"github.com/go-nearside/nearside/cache/internal/store"
 	"github.com/go-nearside/nearside/internal/codec"
 )
@@ -55,9 +56,15 @@ func (c *Converter) LastFailure() *CodecFailure { return c.failure.Load() }
 func (c *Converter) Encode(source *base.Row) (fill store.Fill, lost []string, err error) {
 	fill, lost, err = c.encode(source)
 	if err == nil && !c.Kind.OnlyCopies { // a load replaces this with its own
-		fill.Entry.Lookups = c.Lookups.Undeclared()
+		c.SetLookups(&fill, c.Lookups.Undeclared())
 	}
 	return fill, lost, err
+}
+
+// SetLookups limits the entry of a fill to the callers that lack some context keys.
+func (c *Converter) SetLookups(fill *store.Fill, keys lookups.Mask) {
+	fill.Entry.Lookups = keys
+	fill.Lookups = c.Lookups.FilterOf(keys)
 }
 
 func (c *Converter) encode(source *base.Row) (fill store.Fill, lost []string, err error) {

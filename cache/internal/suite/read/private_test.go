@@ -437,3 +437,29 @@ func TestPrivate_ANewProcessNoticesATransactionInPlaceOfADeclaredPool(t *testing
 		}
 	})
 }
+
+// Few bits stood for each name, so a process that knew another key took it for that of the tenant.
+func TestPrivate_ANewProcessDoesNotTakeOneKeyForAnother(t *testing.T) {
+	type key string
+	synctest.Test(t, func(t *testing.T) {
+		redis := cachetest.NewRedis(t)
+		one, other := redis.Open(cache.Config{}), redis.Open(cache.Config{})
+		for n := range 300 {
+			open := func(client *cache.Client) *cache.Cache[int, string] {
+				return MustNew(t, client, fmt.Sprint("rows", n), cache.Single(func(ctx context.Context, id int) (string, error) {
+					if id == 1 {
+						return visible(ctx), nil
+					}
+					return fmt.Sprint(ctx.Value(key(fmt.Sprint(n))), ctx.Value(pendingKey{})), nil
+				}), hour)
+			}
+			first, second := open(one), open(other)
+			Must(first.Get(t.Context(), 1))
+			Must(second.Get(t.Context(), 2))
+			synctest.Wait()
+			if got := Must(second.Get(seeing("acme"), 1)); got != "acme" {
+				t.Errorf("beside the key %d: got %q", n, got)
+			}
+		}
+	})
+}
