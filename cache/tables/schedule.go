@@ -104,7 +104,7 @@ func (s *schedule) finish(began time.Time) {
 	}
 }
 
-// restart returns to short gaps, because one mismatch makes another likely.
+// restart returns to short gaps, because a wrong declaration makes another mismatch likely.
 func (s *schedule) restart() {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -249,3 +249,15 @@ func TestAudit_AnotherOrderInAnAggregateNeverStopsTheCaching(t *testing.T) {
 		})
 	}
 }
+
+// Each report shortened the gaps, so a third of the reads were audited.
+func TestAudit_ADifferenceThatProvesNothingAddsNoAudits(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		j := w.forgetJoin(cache.Config{}, anyUser.Ignore("views"))
+		w.start(j.set)
+		j.readFor(2*time.Minute, true)
+		if n := w.counting(func() { j.readFor(100*time.Second, true) }); n < 2 || n > 6 { // an audit and a load for each 50 reads
+			t.Errorf("%d queries", n)
+		}
+	})
+}
