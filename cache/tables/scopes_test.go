@@ -75,6 +75,10 @@ func TestWrap_ACallerThatIsNotAReaderLosesNoUpdate(t *testing.T) {
 				})
 			}))
 		}),
+		"a Read in a Write with other labels": inGet(func(ctx context.Context, in instance, f work) {
+			read := func(ctx context.Context) { _ = in.Read(ctx, succeeding(f)) }
+			_ = in.Write(ctx, succeeding(func(context.Context) { pprof.Do(ctx, pprof.Labels("step", "save"), read) }))
+		}),
 		"a worker of a GET during a Write": inGet(func(ctx context.Context, in instance, f work) {
 			var worker sync.WaitGroup
 			writing := make(chan struct{})
@@ -82,10 +86,12 @@ func TestWrap_ACallerThatIsNotAReaderLosesNoUpdate(t *testing.T) {
 				<-writing
 				f(ctx)
 			})
-			_ = in.Write(ctx, succeeding(func(context.Context) {
-				close(writing)
-				worker.Wait()
-			}))
+			_ = in.Read(ctx, func(ctx context.Context) error {
+				return in.Write(ctx, succeeding(func(context.Context) {
+					close(writing)
+					worker.Wait()
+				}))
+			})
 		}),
 	}
 	for name, run := range callers {
@@ -168,6 +174,32 @@ func TestRead_DoesNotServeALoaderThatHasItsContextAndOtherLabels(t *testing.T) {
 			}))
 		})
 	}
+}
+
+func TestRead_ServesCallsWithOtherLabelsAgainAfterAnAbandonedLoad(t *testing.T) {
+	asJob(t, func(t *testing.T, w *world) {
+		in := w.instance()
+		w.caches(in)
+		slow, err := cache.New(in.Client(), "slow", cache.Single(func(context.Context, int) (int, error) {
+			time.Sleep(2 * time.Second)
+			return 1, nil
+		}), cache.Policy{TTL: time.Hour})
+		must(t, err)
+		in.serve("GET", handle(func(ctx context.Context) {
+			_ = in.Read(ctx, func(ctx context.Context) error {
+				ctx, cancel := context.WithTimeout(ctx, time.Second)
+				defer cancel()
+				_, err := slow.Get(ctx, 1)
+				return err
+			})
+			time.Sleep(2 * time.Second)
+			pprof.Do(ctx, pprof.Labels("step", "read"), func(ctx context.Context) {
+				if n := w.counting(func() { nameOf(ctx, in) }); n != 0 {
+					t.Errorf("%d queries", n)
+				}
+			})
+		}))
+	})
 }
 
 func TestWrite_BypassesATrackedCacheAboveAFunction(t *testing.T) {

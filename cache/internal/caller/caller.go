@@ -5,6 +5,7 @@ package caller
 
 import (
 	"context"
+	"slices"
 	"sync/atomic"
 )
 
@@ -28,8 +29,9 @@ type Scope struct {
 	Calls any
 
 	inherited Role         // Writer and Loader, if an enclosing scope has them
-	writers   atomic.Int32 // the running writers directly inside it
-	inner     atomic.Int32 // the scopes directly inside it that are running, or have left a goroutine that may write
+	around    []*Scope     // of a reader; see Caller.scopes
+	writers   atomic.Int32 // the running writers inside it
+	keepers   atomic.Int32 // the running loaders inside it, and all writers, whose goroutines can outlive their marks
 	ended     atomic.Bool
 }
 
@@ -52,38 +54,40 @@ func RunFor(ctx context.Context, role Role, calls any, f func(context.Context)) 
 	}
 	outer := Of(ctx)
 	s := &Scope{Role: role, Calls: calls, inherited: outer.Roles() & (Writer | Loader)}
+	around := outer.scopes()
+	if role == Reader {
+		s.around = around
+	}
 	if calls == nil {
 		s.Calls = outer.Calls()
 	}
-	outer.ofContext.enter(s)
-	outer.ofGoroutine.enter(s)
-	defer outer.ofContext.leave(s)
-	defer outer.ofGoroutine.leave(s)
+	for _, o := range around {
+		o.enter(role)
+		defer o.leave(role)
+	}
 	defer s.ended.Store(true)
 	unmark := markGoroutine(s)
 	defer unmark()
 	f(context.WithValue(ctx, Key{}, s))
 }
 
-// enter records that another scope begins inside s, which may be nil.
-func (s *Scope) enter(other *Scope) {
-	if s == nil {
-		return
+// enter records that a scope with a role begins inside s.
+func (s *Scope) enter(role Role) {
+	if role != Reader {
+		s.keepers.Add(1)
 	}
-	s.inner.Add(1)
-	if other.Role == Writer { // a worker that s has started may do its work
+	if role == Writer { // a worker that s has started may do its work
 		s.writers.Add(1)
 	}
 }
 
-// leave records the end of that scope. The goroutines of a writer can outlive it, and so its mark.
-func (s *Scope) leave(other *Scope) {
-	switch {
-	case s == nil:
-	case other.Role == Writer:
+// leave records its end.
+func (s *Scope) leave(role Role) {
+	switch role {
+	case Writer:
 		s.writers.Add(-1)
-	case other.inner.Load() == 0:
-		s.inner.Add(-1)
+	case Loader, Tracker:
+		s.keepers.Add(-1)
 	}
 }
 
@@ -114,11 +118,30 @@ func (c Caller) Roles() Role {
 	if own.Has(Tracker) && !passed.Has(Tracker) {
 		own = own&^Tracker | Loader
 	}
-	mayHaveLostMark := c.ofGoroutine == nil && c.ofContext != nil && c.ofContext.inner.Load() > 0
+	mayHaveLostMark := c.ofGoroutine == nil && c.ofContext != nil && c.ofContext.keepers.Load() > 0
 	if mayHaveLostMark { // of an inner scope, whose code has captured this context
-		passed &^= Reader | Tracker
+		passed = passed&^(Reader|Tracker) | Loader
 	}
 	return passed | own
+}
+
+// scopes returns the running scopes of the caller. It includes those around a reader, which does not count in them itself.
+func (c Caller) scopes() (running []*Scope) {
+	add := func(s *Scope) {
+		if !s.ended.Load() && !slices.Contains(running, s) {
+			running = append(running, s)
+		}
+	}
+	for _, s := range [...]*Scope{c.ofGoroutine, c.ofContext} {
+		if s == nil {
+			continue
+		}
+		add(s)
+		for _, outer := range s.around {
+			add(outer)
+		}
+	}
+	return running
 }
 
 // Calls returns Scope.Calls of the caller, or nil.
