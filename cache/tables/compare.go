@@ -31,8 +31,8 @@ type precision uint8
 
 const (
 	exact     precision = iota
-	unordered           // what the order of the rows in an aggregate cannot change: the bytes in any order, and seven digits of a float
-	shapeOnly           // nothing, which leaves the lengths of slices and maps, and which pointers are nil
+	unordered           // what the order of the rows in an aggregate cannot change: the bytes in any order, and a float as a float32
+	shapeOnly           // nothing, which leaves the lengths of slices and maps, and which values are nil or NULL
 )
 
 // equalInAnyOrder compares two entries, except in the order of their slices and in what differences skips.
@@ -149,6 +149,10 @@ func (h *valueHash) ofStruct(v reflect.Value) (sum uint64) {
 	for field, value := range v.Fields() {
 		mayBeStale := h.ignored.has(field.Name) || field.Tag.Get("nearside") == "transient"
 		isState := field.Type == locationType || codec.IsMessageState(v.Type(), field)
+		isNull := field.Name == "Valid" && value.Kind() == reflect.Bool && !value.Bool() // as in sql.NullString
+		if isNull && !mayBeStale {
+			sum++
+		}
 		if !mayBeStale && !isState {
 			sum = h.pair(sum, h.of(value))
 		}

@@ -2,6 +2,7 @@ package tables_test
 
 import (
 	"context"
+	"database/sql"
 	"errors"
 	"fmt"
 	"slices"
@@ -192,6 +193,7 @@ func TestAudit_AnIgnoredColumnNeverStopsTheCaching(t *testing.T) {
 	type row struct {
 		ID, SeenAt, AuthorSeenAt, Joined int64
 		Online                           []string
+		Team                             sql.NullString
 		Next                             *row
 	}
 	for name, test := range map[string]struct {
@@ -202,6 +204,7 @@ func TestAudit_AnIgnoredColumnNeverStopsTheCaching(t *testing.T) {
 		"it selects the rows":      {func(n int64) []row { return make([]row, n) }, false},
 		"it selects inner rows":    {func(n int64) []row { return []row{{Online: make([]string, n)}} }, false},
 		"it decides an outer join": {func(n int64) []row { return []row{{Next: []*row{nil, {}}[n%2]}} }, false},
+		"the same with NULL":       {func(n int64) []row { return []row{{Team: sql.NullString{Valid: n%2 == 0}}} }, false},
 		"a self-join":              {func(n int64) []row { return []row{{AuthorSeenAt: n}} }, false},
 		"a forgotten join":         {func(n int64) []row { return []row{{Joined: n}} }, true},
 	} {
