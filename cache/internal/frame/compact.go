@@ -55,7 +55,7 @@ const (
 	sectionFill         // the first bytes of the fill id, less writtenPrefix
 	sectionFresh        // milliseconds to add to those in the header
 	sectionDependencies // the length of the list
-	sectionLookups      // a lookups.Filter
+	sectionLookups      // a lookups.Signature
 	sectionCount
 )
 

@@ -23,7 +23,7 @@ type Entry struct {
 	flags       atomic.Uint32     // flagInvalidated and flagHidden
 	Lagging     bool              // it may come from a lagging replica, and expires early for that reason
 	Original    bool              // it was written, and can be neither loaded nor read from a store
-	Lookups     lookups.Mask      // it suits only callers that lack these context keys
+	Lookups     lookups.Set       // it suits only callers that lack these context keys
 	Tags        Tags              // nil if it has neither tags nor dependencies
 	Loaded      servertime.Client // when its load began; 0 if unknown
 	Origin      uint64            // identifies the write or load with which the key's entry began; reloads may keep it

@@ -1,8 +1,8 @@
 // Package lookups keeps a value in a caller's context, such as a tenant or a transaction, from changing what other callers get.
 //
 // Each load has a Log of the context keys that it looks up. If it finds a value that is neither harmless nor declared, its result
-// is private: it is neither stored nor shared. If it finds none, its entry has a Mask of those keys, and is served only to callers
-// that lack them too. An entry with an empty mask suits every caller, because no context can have changed it.
+// is private: it is neither stored nor shared. If it finds none, its entry has a Set of those keys, and is served only to callers
+// that lack them too. An entry with an empty set suits every caller, because no context can have changed it.
 //
 // Calls that carry a value which the latest load has looked up skip the cache, because their load would be private as well.
 package lookups
@@ -41,27 +41,27 @@ type Keys struct {
 	// Warn is called for the first Use of each key with each cause.
 	Warn func(Use)
 
-	latest   atomic.Uint32 // the Mask of the latest load that has found a row, including the declared keys
-	seen     atomic.Uint32 // that of all loads that have not failed
-	learned  atomic.Bool   // there has been one
-	mu       sync.Mutex    // serializes the changes of known
+	latest   atomic.Uint32 // the Set of the latest load that has found a row, including the declared keys
+	learned  atomic.Bool   // a load has ended without a failure
+	mu       sync.Mutex    // serializes the changes of known, sets and numbers
 	known    atomic.Pointer[[]*knownKey]
-	overflow knownKey // stands for the keys beyond maxKeys
+	sets     atomic.Pointer[[]keySet] // from Set 1 on
+	numbers  sync.Map                 // Signature to Set
+	overflow knownKey                 // stands for what is beyond maxKeys or maxSets
 }
 
 // maxKeys bounds the cost of a hit if a loader makes up keys. A load that looks up any further one is private.
 const maxKeys = 256
 
 type knownKey struct {
-	key      any
-	name     *keyName // nil in Keys.overflow
-	bit      Mask
-	stored   Filter
-	declared atomic.Bool
-	uses     [UnknownKey + 1]atomic.Pointer[Use] // the latest with each cause
+	key       any
+	name      *keyName // nil in Keys.overflow
+	signature Signature
+	declared  atomic.Bool
+	seen      atomic.Bool                         // by a load that has not failed
+	pool      atomic.Bool                         // such a load has found one
+	uses      [UnknownKey + 1]atomic.Pointer[Use] // the latest with each cause
 }
-
-func (k *knownKey) isIn(m Mask) bool { return m&k.bit != 0 }
 
 // causeOf returns the cause for a value that is private.
 func (k *knownKey) causeOf(v value) Cause {
@@ -97,7 +97,13 @@ func (ks *Keys) find(key any) *knownKey {
 		return nil
 	}
 	name := ks.Allowed.nameFor(key)
-	added := &knownKey{key: key, name: name, bit: bitOf(len(all)), stored: filterOf(name.text)}
+	namesakes := 0
+	for _, k := range all {
+		if k.name == name {
+			namesakes++
+		}
+	}
+	added := &knownKey{key: key, name: name, signature: signatureOf(name.text, namesakes)}
 	ks.known.Store(new(append(slices.Clip(all), added)))
 	return added
 }
@@ -154,22 +160,21 @@ func (ks *Keys) isResolved(k *knownKey, cause Cause) bool {
 }
 
 // Latest returns the keys that the next load is expected to look up.
-func (ks *Keys) Latest() Mask { return Mask(ks.latest.Load()) }
+func (ks *Keys) Latest() Set { return Set(ks.latest.Load()) }
 
-// Seen returns the keys that any load has looked up, unless it has failed.
-func (ks *Keys) Seen() Mask { return Mask(ks.seen.Load()) }
-
-// Learned reports whether there has been such a load.
+// Learned reports whether a load has ended without a failure.
 func (ks *Keys) Learned() bool { return ks.learned.Load() }
 
-// Undeclared returns the keys of Seen that are not declared. A value that is written stands for a load that has looked them up.
-func (ks *Keys) Undeclared() (m Mask) {
+// OfWrites returns the set for a value that is written. That stands for a load which has looked up the keys of all loads so far.
+func (ks *Keys) OfWrites() Set {
+	var keys []*knownKey
 	for _, k := range ks.all() {
-		if k.isIn(ks.Seen()) && !ks.isDeclared(k) {
-			m |= k.bit
+		restricts := !ks.isDeclared(k) || k.pool.Load()
+		if k.seen.Load() && restricts {
+			keys = append(keys, k)
 		}
 	}
-	return m
+	return ks.number(keys)
 }
 
 // HasTransaction reports whether a context has a transaction under any known key.
@@ -186,33 +191,36 @@ const (
 	InTransaction                // it carries a transaction
 )
 
-// Carried checks the values that a context has for the known keys of a mask.
-func (ks *Keys) Carried(ctx context.Context, m Mask) (p Privacy) {
-	if m == 0 {
-		return Shared
-	}
-	for _, k := range ks.all() {
-		if !k.isIn(m) {
-			continue
-		}
-		v := classify(ctx.Value(k.key))
-		if !ks.isPrivate(k, v) {
-			continue
-		}
-		ks.report(k, v, k.causeOf(v))
-		if v.kind == transaction {
-			return InTransaction
-		}
-		p = Private
+// Carried checks the values that a context has for the keys of a set.
+func (ks *Keys) Carried(ctx context.Context, s Set) (p Privacy) {
+	for _, k := range ks.members(s).keys {
+		p = max(p, ks.privacyOf(ctx, k))
 	}
 	return p
 }
 
-// Suit reports whether an entry with a mask may be served to a caller.
-func (ks *Keys) Suit(ctx context.Context, entry Mask) bool {
+// CarriesAny reports whether a context has a private value for a key that any load has looked up, unless that has failed.
+func (ks *Keys) CarriesAny(ctx context.Context) bool {
+	return slices.ContainsFunc(ks.all(), func(k *knownKey) bool { return k.seen.Load() && ks.privacyOf(ctx, k) != Shared })
+}
+
+func (ks *Keys) privacyOf(ctx context.Context, k *knownKey) Privacy {
+	v := classify(ctx.Value(k.key))
+	if !ks.isPrivate(k, v) {
+		return Shared
+	}
+	ks.report(k, v, k.causeOf(v))
+	if v.kind == transaction {
+		return InTransaction
+	}
+	return Private
+}
+
+// Suit reports whether an entry with a set may be served to a caller.
+func (ks *Keys) Suit(ctx context.Context, entry Set) bool {
 	latest := ks.Latest()
-	if ks.Carried(ctx, latest) != Shared {
+	if !entry.Known() || ks.Carried(ctx, latest) != Shared {
 		return false
 	}
-	return entry == 0 || entry == latest || entry.Known() && ks.Carried(ctx, entry) == Shared
+	return entry == latest || ks.Carried(ctx, entry) == Shared
 }

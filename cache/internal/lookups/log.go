@@ -2,6 +2,7 @@ package lookups
 
 import (
 	"sync"
+	"sync/atomic"
 )
 
 // Log records the lookups of one load. The zero value is ready to use.
@@ -57,7 +58,7 @@ const (
 // Verdict says who may get the result of a load.
 type Verdict struct {
 	Private bool
-	Absent  Mask // the undeclared keys that it has looked up in vain, and those of pools
+	Absent  Set // the undeclared keys that it has looked up in vain, and those of pools
 }
 
 // Coverage is how the cache keys of a load relate to the result of one lookup.
@@ -71,7 +72,7 @@ const (
 
 // Judge ends the log of a load.
 func (ks *Keys) Judge(l *Log, outcome Outcome, coverageOf func(key, result any) Coverage) (verdict Verdict) {
-	var all Mask
+	var all, inVain []*knownKey
 	refuse := func(k *knownKey, v value, cause Cause) {
 		verdict.Private = true
 		if outcome != Failed {
@@ -105,18 +106,43 @@ func (ks *Keys) Judge(l *Log, outcome Outcome, coverageOf func(key, result any) 
 		case coverage == Differs:
 			refuse(k, v, Contradicted)
 		case !ks.isDeclared(k), v.kind == pool:
-			verdict.Absent |= k.bit
+			inVain = append(inVain, k)
 		}
-		all |= k.bit
+		all = append(all, k)
+		if outcome != Failed {
+			k.noteSeen(v)
+		}
 	}
-	if outcome != Failed && all&^ks.Seen() != 0 {
-		ks.seen.Or(uint32(all))
+	verdict.Absent = ks.number(inVain)
+	if !verdict.Absent.Known() {
+		refuse(&ks.overflow, value{}, UnknownKey)
 	}
-	if outcome != Failed && !ks.Learned() {
-		ks.learned.Store(true)
-	}
-	if outcome == FoundRow && all != ks.Latest() { // every hit reads it, so it is written only if it changes
-		ks.latest.Store(uint32(all))
-	}
+	ks.learn(outcome, all)
 	return verdict
+}
+
+func (k *knownKey) noteSeen(v value) {
+	setOnce(&k.seen)
+	if v.kind == pool {
+		setOnce(&k.pool)
+	}
+}
+
+func (ks *Keys) learn(outcome Outcome, keys []*knownKey) {
+	if outcome != Failed {
+		setOnce(&ks.learned)
+	}
+	if outcome != FoundRow {
+		return
+	}
+	if s := ks.number(keys); s != ks.Latest() {
+		ks.latest.Store(uint32(s))
+	}
+}
+
+// setOnce avoids writing to memory that every hit reads.
+func setOnce(flag *atomic.Bool) {
+	if !flag.Load() {
+		flag.Store(true)
+	}
 }

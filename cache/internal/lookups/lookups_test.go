@@ -2,10 +2,12 @@ package lookups
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
 	"math"
 	"net/http"
 	"reflect"
+	"slices"
 	"testing"
 
 	"go.opentelemetry.io/otel/trace"
@@ -30,7 +32,7 @@ func judge(ks *Keys, outcome Outcome, key, value any) Verdict {
 	return ks.Judge(&log, outcome, func(_, _ any) Coverage { return NotCovered })
 }
 
-// Programs have these names in their code, and entries have their bits.
+// Programs have these names in their code, and entries have their signatures.
 func TestNameOf_IsStable(t *testing.T) {
 	const path = module + "cache/internal/lookups."
 	for want, key := range map[string]any{
@@ -48,7 +50,7 @@ func TestNameOf_IsStable(t *testing.T) {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}
-	if got := filterOf("tenant"); got != 0x400200040a8044 {
+	if got := signatureOf("tenant", 0); got != 0xe9da86d351cf9a76 {
 		t.Errorf("got %#x", got)
 	}
 }
@@ -118,20 +120,59 @@ func TestAllowed_DeclaresOnlyOneOfTwoKeysWithTheSameName(t *testing.T) {
 	}
 }
 
-func TestMaskOf_NamesTheSameKeysInAProcessThatHasLearnedThemInAnotherOrder(t *testing.T) {
-	const keys = 2 * lastBit
-	writer, reader := newKeys(), newKeys()
-	for i := range keys {
-		judge(reader, Described, numberKey(keys-1-i), nil)
+// lookUp returns the verdict on a load that finds none of some keys.
+func lookUp(ks *Keys, keys ...any) Verdict {
+	var log Log
+	for _, key := range keys {
+		log.Note(key, nil)
 	}
-	for i := range keys {
-		stored := writer.FilterOf(judge(writer, Described, numberKey(i), nil).Absent)
-		carrying := context.WithValue(t.Context(), numberKey(i), "acme")
-		if m := reader.MaskOf(stored); !reader.Suit(t.Context(), m) || reader.Suit(carrying, m) {
-			t.Errorf("key %d: got the mask %#x", i, m)
+	return ks.Judge(&log, FoundRow, func(_, _ any) Coverage { return NotCovered })
+}
+
+func TestSetOf_KnowsExactlyTheSetsThatItsProcessHasLookedUp(t *testing.T) {
+	trace, tenant := new(int), new(int) // they have one name
+	common := []any{trace}
+	for i := range 40 {
+		common = append(common, numberKey(i))
+		scoped := append(slices.Clip(common), tenant)
+		writer, reader := newKeys(), newKeys()
+		lookUp(writer, "only in the writer")
+		lookUp(reader, "only in the reader")
+		plain, withTenant := writer.SignatureOf(lookUp(writer, common...).Absent), writer.SignatureOf(lookUp(writer, scoped...).Absent)
+
+		lookUp(reader, common...)
+		acme := context.WithValue(t.Context(), tenant, "acme")
+		if !reader.Suit(acme, reader.SetOf(plain)) || reader.Suit(t.Context(), reader.SetOf(withTenant)) {
+			t.Errorf("%d keys: the reader knows the wrong sets", len(common))
 		}
-		if unknown := newKeys(); unknown.Suit(t.Context(), unknown.MaskOf(stored)) {
-			t.Errorf("key %d: a new process serves the entry", i)
+		lookUp(reader, scoped...)
+		lookUp(reader, common...)
+		if s := reader.SetOf(withTenant); !reader.Suit(t.Context(), s) || reader.Suit(acme, s) {
+			t.Errorf("%d keys: the entry suits the wrong callers", len(common))
 		}
+	}
+}
+
+func TestSetOf_KnowsTheSetOfAValueThatAnotherProcessHasWritten(t *testing.T) {
+	writer, reader := newKeys(), newKeys()
+	for _, ks := range []*Keys{writer, reader} {
+		lookUp(ks, "tenant")
+		lookUp(ks, "region")
+	}
+	s := reader.SetOf(writer.SignatureOf(writer.OfWrites()))
+	if !reader.Suit(t.Context(), s) || len(reader.members(s).keys) != 2 {
+		t.Errorf("got the set %d", s)
+	}
+}
+
+func TestJudge_RefusesSetsThatItCannotRemember(t *testing.T) {
+	ks := newKeys()
+	for i := range 2 * maxSets {
+		if got := lookUp(ks, numberKey(i/64), fmt.Sprint(i%64)); got.Private != (i >= maxSets) {
+			t.Fatalf("set %d: got %+v", i, got)
+		}
+	}
+	if len(ks.Uses()) != 1 || !ks.Suit(t.Context(), 1) {
+		t.Errorf("got the uses %v", ks.Uses())
 	}
 }

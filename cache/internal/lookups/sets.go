@@ -2,58 +2,95 @@ package lookups
 
 import (
 	"crypto/sha256"
-	"math/bits"
+	"encoding/binary"
+	"math"
+	"slices"
 )
 
-// Mask is a set of the context keys that one cache knows in this process. It is small, because each local entry has one.
-type Mask uint16
+// Set is the number of a set of context keys in one cache of this process, or 0 if it is empty. It is small, because each local
+// entry has one.
+type Set uint16
 
 const (
-	lastBit     = 14      // all further keys share it, which only makes more of them be checked
-	unknownKeys = 1 << 15 // stands for those that no load of this process has looked up
+	// maxSets bounds their memory. A load that looks up any further combination of keys is private.
+	maxSets = 1024
+	// unknownSet stands for a set that no load of this process has looked up.
+	unknownSet Set = math.MaxUint16
 )
 
-// bitOf returns the bit of the key that has become known after n others.
-func bitOf(n int) Mask { return 1 << min(n, lastBit) }
+// Known reports whether this process can tell if a context has any key of a set.
+func (s Set) Known() bool { return s != unknownSet }
 
-// Known reports whether loads in this process have looked up all keys of a mask. Only then can Keys.Carried check it.
-func (m Mask) Known() bool { return m&unknownKeys == 0 }
+// Signature identifies a set in every process. It is the sum of the signatures of its keys. Entries store it, so signatureOf must
+// not change.
+type Signature uint64
 
-// Filter is a set of context keys in Redis, as a Bloom filter of their names. Entries store it, so filterOf must not change.
-type Filter uint64
-
-const bitsPerName = 8
-
-func filterOf(name string) (f Filter) {
-	for _, b := range sha256.Sum256([]byte(name)) {
-		if bits.OnesCount64(uint64(f)) < bitsPerName {
-			f |= 1 << (b % 64)
-		}
-	}
-	return f
+// signatureOf returns the signature of a key. n is the number of known keys with the same name.
+func signatureOf(name string, n int) Signature {
+	hash := sha256.Sum256([]byte(name))
+	return Signature(binary.BigEndian.Uint64(hash[:]) + uint64(n))
 }
 
-// FilterOf returns the filter for the keys of a mask.
-func (ks *Keys) FilterOf(m Mask) (f Filter) {
-	for _, k := range ks.all() {
-		if k.isIn(m) {
-			f |= k.stored
-		}
-	}
-	return f
+type keySet struct {
+	keys      []*knownKey
+	signature Signature
 }
 
-// MaskOf returns the mask for the keys of a filter.
-func (ks *Keys) MaskOf(f Filter) (m Mask) {
-	var known Filter
-	for _, k := range ks.all() {
-		if f&k.stored == k.stored {
-			m |= k.bit
-			known |= k.stored
-		}
+// number returns the Set of some keys, which must not be modified afterwards. It is unknown if there is no room for it.
+func (ks *Keys) number(keys []*knownKey) Set {
+	var signature Signature
+	for _, k := range keys {
+		signature += k.signature
 	}
-	if known != f {
-		m |= unknownKeys
+	if s := ks.numbered(signature); s.Known() {
+		return s
 	}
-	return m
+
+	ks.mu.Lock()
+	defer ks.mu.Unlock()
+	var sets []keySet
+	if known := ks.sets.Load(); known != nil {
+		sets = *known
+	}
+	if s := ks.numbered(signature); s.Known() || len(sets) == maxSets {
+		return s
+	}
+	sets = append(slices.Clip(sets), keySet{keys, signature})
+	ks.sets.Store(&sets)
+	ks.numbers.Store(signature, Set(len(sets)))
+	return Set(len(sets))
+}
+
+func (ks *Keys) numbered(signature Signature) Set {
+	if signature == 0 {
+		return 0
+	}
+	if s, known := ks.numbers.Load(signature); known {
+		return s.(Set)
+	}
+	return unknownSet
+}
+
+func (ks *Keys) members(s Set) keySet {
+	switch s {
+	case 0:
+		return keySet{}
+	case unknownSet:
+		return keySet{keys: ks.all(), signature: math.MaxUint64}
+	}
+	return (*ks.sets.Load())[s-1]
+}
+
+// SignatureOf returns the signature of a set.
+func (ks *Keys) SignatureOf(s Set) Signature { return ks.members(s).signature }
+
+// SetOf returns the set that has a signature.
+func (ks *Keys) SetOf(signature Signature) Set {
+	if s := ks.numbered(signature); s.Known() {
+		return s
+	}
+	if written := ks.OfWrites(); ks.SignatureOf(written) == signature { // only another process may have written a value so far
+		return written
+	}
+	return unknownSet
 }

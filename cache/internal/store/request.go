@@ -147,14 +147,14 @@ func (l *Lookup) Payload() (payload []byte, ok bool, err error) {
 func (l *Lookup) Dependencies() string { return l.frame.Dependencies }
 
 // Lookups returns Fill.Lookups.
-func (l *Lookup) Lookups() lookups.Filter { return lookups.Filter(l.frame.Lookups) }
+func (l *Lookup) Lookups() lookups.Signature { return lookups.Signature(l.frame.Lookups) }
 
 // Digest returns local.Entry.Digest, given the result of Payload.
 func (l *Lookup) Digest(payload []byte) uint64 {
 	return digest(l.Negative(), l.frame.Flags&frame.FlagNil != 0 && l.frame.Payload == "", payload, l.frame.Dependencies, l.Lookups())
 }
 
-func digest(negative, isNil bool, payload []byte, dependencies string, keys lookups.Filter) uint64 {
+func digest(negative, isNil bool, payload []byte, dependencies string, keys lookups.Signature) uint64 {
 	if keys != 0 { // an entry that is built from this one suits the same callers
 		dependencies += strconv.FormatUint(uint64(keys), 10)
 	}

@@ -232,7 +232,7 @@ type Fill struct {
 	// Dependencies is a list from package depend, or "". An entry with one has the compact format.
 	Dependencies string
 	// Lookups has the keys of Entry.Lookups. An entry with any has that format too.
-	Lookups lookups.Filter
+	Lookups lookups.Signature
 	// Placeholder, unless it is 0, is the origin of a new placeholder; see placeholder.go.
 	Placeholder uint64
 

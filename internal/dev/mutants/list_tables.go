@@ -129,7 +129,7 @@ var tablesMutants = []mutant{
 	},
 	{
 		name:  "context: a process takes one key for another",
-		edits: []edit{{"cache/internal/lookups/mask.go", "bitsPerName = 8", "bitsPerName = 1"}},
+		edits: []edit{{"cache/internal/lookups/sets.go", "Uint64(hash[:]) + ", "Uint64(hash[:])%64 + "}},
 		test:  "TestPrivate_ANewProcessDoesNotTakeOneKeyForAnother", in: "./cache/internal/suite/read",
 	},
 	{

@@ -69,7 +69,7 @@ func (c *Cache) WritesShared(ctx context.Context) bool {
 	if c.Kind.OnlyCopies { // the key of a value that is set need not be one that is fetched
 		return !c.Lookups.HasTransaction(ctx)
 	}
-	return c.Lookups.Carried(ctx, c.Lookups.Seen()) == lookups.Shared
+	return !c.Lookups.CarriesAny(ctx)
 }
 
 // DescribeUse returns what has kept calls from being cached, and the remedy.

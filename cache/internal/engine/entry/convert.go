@@ -56,15 +56,15 @@ func (c *Converter) LastFailure() *CodecFailure { return c.failure.Load() }
 func (c *Converter) Encode(source *base.Row) (fill store.Fill, lost []string, err error) {
 	fill, lost, err = c.encode(source)
 	if err == nil && !c.Kind.OnlyCopies { // a load replaces this with its own
-		c.SetLookups(&fill, c.Lookups.Undeclared())
+		c.SetLookups(&fill, c.Lookups.OfWrites())
 	}
 	return fill, lost, err
 }
 
 // SetLookups limits the entry of a fill to the callers that lack some context keys.
-func (c *Converter) SetLookups(fill *store.Fill, keys lookups.Mask) {
+func (c *Converter) SetLookups(fill *store.Fill, keys lookups.Set) {
 	fill.Entry.Lookups = keys
-	fill.Lookups = c.Lookups.FilterOf(keys)
+	fill.Lookups = c.Lookups.SignatureOf(keys)
 }
 
 func (c *Converter) encode(source *base.Row) (fill store.Fill, lost []string, err error) {

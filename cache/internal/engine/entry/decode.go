@@ -56,7 +56,7 @@ func (c *Converter) decodeRow(key base.Key, stored *store.Lookup) (row *base.Row
 	}
 
 	row.Negative = stored.Negative()
-	row.Lookups = c.Lookups.MaskOf(stored.Lookups())
+	row.Lookups = c.Lookups.SetOf(stored.Lookups())
 	row.Loaded = stored.Loaded()
 	row.Origin = stored.Origin()
 	row.Digest = stored.Digest(payload)

@@ -32,7 +32,7 @@ type Answer struct {
 	unencoded bool               // see Purpose.skipsCodec
 
 	// These fields decide which other callers may use it; see sharing.go.
-	lookups     lookups.Mask      // see local.Entry.Lookups
+	lookups     lookups.Set       // see local.Entry.Lookups
 	shareUntil  servertime.Client // for callers that arrive after it; of a stale value, when that may no longer be served
 	tagSequence uint64            // it reflects the tag invalidations up to this one
 	ticket      uint64            // see tracking.Verifier.NextTicket

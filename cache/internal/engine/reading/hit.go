@@ -14,7 +14,7 @@ func (r *Reader) Serves(ctx context.Context, row *base.Row) bool {
 	if row.StaleReason != 0 && mode.Of(ctx).Consistent { // it retries the loader, and gets here only if the store is not shared
 		return false
 	}
-	anyContext := row.Lookups|r.Lookups.Latest() == 0
+	anyContext := row.Lookups == 0 && r.Lookups.Latest() == 0
 	return (anyContext || r.Lookups.Suit(ctx, row.Lookups)) && !(r.Kind.Tracked && r.MustBypass(ctx))
 }
 

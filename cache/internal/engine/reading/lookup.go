@@ -131,8 +131,8 @@ func (fi *Finder) accept(f *flight) {
 		}
 		return
 	}
-	unknownKeys := !f.anyContext && !fi.Lookups.MaskOf(f.Lookups()).Known() // a load of this process reveals them
-	if unknownKeys && !fi.Lookups.Learned() {                               // that load may fail, so the entry stays
+	unknownKeys := !f.anyContext && !fi.Lookups.SetOf(f.Lookups()).Known() // a load of this process reveals them
+	if unknownKeys && !fi.Lookups.Learned() {                              // that load may fail, so the entry stays
 		f.stale = new(f.Lookup)
 		f.Lookup = store.Lookup{State: store.StateWriting}
 		f.learning = true

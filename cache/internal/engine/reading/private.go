@@ -17,7 +17,7 @@ var ofAnotherCaller = new(Answer)
 // may have shown meanwhile which keys matter.
 func (r *Reader) replaceUnsuitable(ctx context.Context, p *Plan, ops []*Op) {
 	var unsuitable []*Op
-	var suitable, concerned lookups.Mask
+	var suitable lookups.Set
 	for _, op := range ops {
 		looked := op.Result.lookups
 		switch {
@@ -28,12 +28,14 @@ func (r *Reader) replaceUnsuitable(ctx context.Context, p *Plan, ops []*Op) {
 			suitable = looked
 		default:
 			unsuitable = append(unsuitable, op)
-			concerned |= looked
 		}
 	}
 	if len(unsuitable) > 0 {
-		privacy := r.Lookups.Carried(ctx, concerned|r.Lookups.Latest())
-		r.unshared.read(ctx, p, unsuitable, max(privacy, lookups.Private))
+		privacy := lookups.Private
+		if r.Lookups.HasTransaction(ctx) {
+			privacy = lookups.InTransaction
+		}
+		r.unshared.read(ctx, p, unsuitable, privacy)
 	}
 }
 

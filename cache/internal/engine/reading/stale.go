@@ -95,7 +95,7 @@ func (s *staleValues) fromStore(f *flight, now servertime.Client) (value staleVa
 	if f.stale == nil || !f.need.acceptsOrigin(f.stale.Origin()) || !s.tiers.Validity.Fresh(f.Stamp, f.Hash) {
 		return staleValue{}, false
 	}
-	if !s.Lookups.MaskOf(f.stale.Lookups()).Known() {
+	if !s.Lookups.SetOf(f.stale.Lookups()).Known() {
 		return staleValue{}, false
 	}
 	stored := *f.stale

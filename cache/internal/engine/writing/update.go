@@ -63,7 +63,7 @@ func (wr *Writer) Update(ctx context.Context, row *base.Row, commit func(context
 	if err != nil {
 		return row, err
 	}
-	wr.entries.SetLookups(&w.fill, w.fill.Entry.Lookups|verdict.Absent)
+	wr.entries.SetLookups(&w.fill, wr.Lookups.OfWrites()) // Encode omits them in a cache without a loader
 	wr.send(ctx, w)
 	return w.fill.Entry, w.err
 }
