@@ -189,6 +189,20 @@ func TestAudit_FailuresNeverStopTheCaching(t *testing.T) {
 	}
 }
 
+// expectMismatches checks that audits report a function whose result differs in each query, and whether they stop its caching.
+func expectMismatches[V any](t *testing.T, result func(query int64) V, declared tables.Option, suspends bool) {
+	inWorld(t, func(t *testing.T, w *world) {
+		set := w.newSet(cache.Config{})
+		get := tables.Wrap(set, "get", func() (V, error) { return result(w.queries.Add(1)), nil }, declared)
+		w.start(set)
+		steadily(45*time.Second, func() { _, _ = get() })
+		mismatches := set.Client().Caches()[0].Stats().AuditMismatches
+		if got := findings(set); strings.Contains(got, "is not cached until") != suspends || mismatches < 2 {
+			t.Errorf("%d mismatches, with the findings %s", mismatches, got)
+		}
+	})
+}
+
 func TestAudit_AnIgnoredColumnNeverStopsTheCaching(t *testing.T) {
 	type row struct {
 		ID, SeenAt, AuthorSeenAt, Joined int64
@@ -209,16 +223,7 @@ func TestAudit_AnIgnoredColumnNeverStopsTheCaching(t *testing.T) {
 		"a forgotten join":         {func(n int64) []row { return []row{{Joined: n}} }, true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inWorld(t, func(t *testing.T, w *world) {
-				set := w.newSet(cache.Config{})
-				get := tables.Wrap(set, "get", func() ([]row, error) { return test.rows(w.queries.Add(1)), nil }, anyUser.Ignore("seen_at"))
-				w.start(set)
-				steadily(45*time.Second, func() { _, _ = get() })
-				mismatches := set.Client().Caches()[0].Stats().AuditMismatches
-				if got := findings(set); strings.Contains(got, "is not cached until") != test.suspends || mismatches < 2 {
-					t.Errorf("%d mismatches, with the findings %s", mismatches, got)
-				}
-			})
+			expectMismatches(t, test.rows, anyUser.Ignore("seen_at"), test.suspends)
 		})
 	}
 }
@@ -239,16 +244,7 @@ func TestAudit_AnotherOrderInAnAggregateNeverStopsTheCaching(t *testing.T) {
 		"another price":  {func(n int64) any { return 1000 + float64(n)/100 }, true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inWorld(t, func(t *testing.T, w *world) {
-				set := w.newSet(cache.Config{})
-				get := tables.Wrap(set, "get", func() (any, error) { return test.result(w.queries.Add(1)), nil }, anyUser)
-				w.start(set)
-				steadily(45*time.Second, func() { _, _ = get() })
-				mismatches := set.Client().Caches()[0].Stats().AuditMismatches
-				if got := findings(set); strings.Contains(got, "is not cached until") != test.suspends || mismatches < 2 {
-					t.Errorf("%d mismatches, with the findings %s", mismatches, got)
-				}
-			})
+			expectMismatches(t, test.result, anyUser, test.suspends)
 		})
 	}
 }
