@@ -31,7 +31,7 @@ type precision uint8
 
 const (
 	exact     precision = iota
-	unordered           // what the order of the rows in an aggregate cannot change: the bytes in any order, and a float as a float32
+	unordered           // what the order of the rows in an aggregate cannot change: the bytes in any order, and a rounded float
 	shapeOnly           // nothing, which leaves the lengths of slices and maps, and which values are nil or NULL
 )
 
@@ -101,7 +101,7 @@ func (h *valueHash) of(v reflect.Value) uint64 {
 	case v.CanUint():
 		return v.Uint()
 	case v.CanFloat() && h.precision == unordered:
-		return uint64(math.Float32bits(float32(v.Float())))
+		return uint64(math.Float32bits(rounded(v.Float())))
 	case v.CanFloat():
 		return math.Float64bits(v.Float())
 	case v.CanComplex():
@@ -122,6 +122,16 @@ func (h *valueHash) of(v reflect.Value) uint64 {
 		return h.ofArray(v)
 	}
 	return h.ofReference(v)
+}
+
+// rounded drops the rounding errors of a sum, also if its terms cancel each other.
+func rounded(sum float64) float32 {
+	const places = 1e4
+	r := float32(math.Round(sum*places) / places)
+	if r == 0 { // of either sign
+		return 0
+	}
+	return r
 }
 
 func isScalar(v reflect.Value) bool {

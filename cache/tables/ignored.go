@@ -75,11 +75,11 @@ func (ignored ignoredFields) mayExplain(cached, loaded deepcopy.Source, fields [
 	return changedToo
 }
 
-// endsPath reports whether a path ends like an ignored field, as .AuthorSeenAt does.
+// endsPath reports whether a path ends with the words of an ignored field, as .AuthorSeenAt does.
 func (ignored ignoredFields) endsPath(path string) bool {
-	folded, _ := fold(path)
-	for name := range ignored {
-		if strings.HasSuffix(folded, name) {
+	all := word.FindAllString(path, -1)
+	for i := range all {
+		if ignored.has(strings.Join(all[i:], "")) {
 			return true
 		}
 	}

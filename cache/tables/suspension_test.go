@@ -228,6 +228,12 @@ func TestAudit_AnIgnoredColumnNeverStopsTheCaching(t *testing.T) {
 	}
 }
 
+func TestAudit_AnIgnoredColumnExcusesOnlyWholeWords(t *testing.T) {
+	type row struct{ Views, Reviews, AuthorViews int64 }
+	expectMismatches(t, func(n int64) row { return row{Reviews: n} }, anyUser.Ignore("views"), true)
+	expectMismatches(t, func(n int64) row { return row{AuthorViews: n} }, anyUser.Ignore("views"), false)
+}
+
 func TestAudit_AnotherOrderInAnAggregateNeverStopsTheCaching(t *testing.T) {
 	rotated := func(n int64) string {
 		names := strings.Split("ada,eve,bob,joe,kim,lee,max", ",")
@@ -240,6 +246,7 @@ func TestAudit_AnotherOrderInAnAggregateNeverStopsTheCaching(t *testing.T) {
 		"string_agg":     {func(n int64) any { return rotated(n) }, false},
 		"json_agg":       {func(n int64) any { return []byte(rotated(n)) }, false},
 		"a sum":          {func(n int64) any { return 0.6 + float64(n)*1e-15 }, false},
+		"a balance":      {func(n int64) any { return float64(n%3-1) * 1e-9 * float64(n) }, false},
 		"another string": {func(n int64) any { return fmt.Sprint("v", n) }, true},
 		"another price":  {func(n int64) any { return 1000 + float64(n)/100 }, true},
 	} {
