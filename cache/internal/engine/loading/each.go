@@ -8,6 +8,7 @@ import (
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
 	"github.com/go-nearside/nearside/cache/internal/engine/tracking"
 	"github.com/go-nearside/nearside/cache/internal/loadlimit"
+	"github.com/go-nearside/nearside/cache/internal/lookups"
 	"github.com/go-nearside/nearside/cache/internal/mode"
 	"github.com/go-nearside/nearside/internal/guard"
 )
@@ -15,18 +16,18 @@ import (
 // maxEach limits the concurrent calls of Each.
 const maxEach = 16
 
-// Each calls load for n keys, concurrently as far as load slots are free. It returns their errors, with exactly
-// ErrNotFound for a missing row.
+// Each calls load for n keys, concurrently as far as load slots are free, except in a transaction, which runs one query at a
+// time. It returns their errors, with exactly ErrNotFound for a missing row.
 func Each(ctx context.Context, n int, load func(i int) error) []error {
 	errs := make([]error, n)
-	slots := newEachSlots(ctx)
+	slots := newEachSlots(ctx, n)
 	var calls sync.WaitGroup
 	for i := range n {
 		if err := ctx.Err(); err != nil {
 			errs[i] = err
 			continue
 		}
-		slots.take()
+		slots.take(i)
 		calls.Go(func() {
 			defer slots.put()
 			guard.Run(func() error { return load(i) }, func(err error) {
@@ -45,35 +46,43 @@ func Each(ctx context.Context, n int, load func(i int) error) []error {
 // eachSlots are the load slots of one call of Each: that of the whole load, and extra ones that were idle.
 type eachSlots struct {
 	limiter *loadlimit.Limiter // nil if the load has no slot
-	most    int
+	lookups *lookups.Log       // of the load; nil if there is none
+	alone   int                // the number of calls at the beginning that run without another
 	held    int
 	free    chan struct{} // has an element for each slot that is held but not in use
 }
 
-func newEachSlots(ctx context.Context) *eachSlots {
-	s := &eachSlots{most: maxEach, held: 1, free: make(chan struct{}, maxEach)}
+func newEachSlots(ctx context.Context, calls int) *eachSlots {
+	s := &eachSlots{held: 1, free: make(chan struct{}, maxEach)}
 	s.put()
 
 	scope := Enclosing(ctx)
 	if scope != nil {
 		s.limiter = scope.limiter
 	}
-	inTransaction := scope != nil && scope.sequential
-	if mode.Of(ctx).Bypasses() || scope.InAudit() || inTransaction {
-		s.most = 1
+	switch {
+	case mode.Of(ctx).Bypasses(), scope.InAudit():
+		s.alone = calls
+	case scope == nil, scope.runner == nil:
+	case !scope.runner.Lookups.Learned(): // the first call shows whether the loader finds a transaction
+		s.alone = 1
+		s.lookups = &scope.lookups
+	case scope.hasTransaction():
+		s.alone = calls
 	}
 	return s
 }
 
-// take waits for a slot.
-func (s *eachSlots) take() {
+// take waits for a slot for call i.
+func (s *eachSlots) take(i int) {
 	select {
 	case <-s.free:
 		return
 	default:
 	}
 
-	if s.held < s.most && s.limiter.TryAcquire() {
+	concurrent := i > s.alone && !s.lookups.FoundTransaction()
+	if concurrent && s.held < maxEach && s.limiter.TryAcquire() {
 		s.held++
 		return
 	}

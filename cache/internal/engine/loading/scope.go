@@ -88,6 +88,13 @@ func (s *Scope) valueOfCaller(key any) any {
 	return value
 }
 
+// hasTransaction reports whether the loader is expected to find a transaction in its context. Another load may have shown its key
+// since this one was started.
+func (s *Scope) hasTransaction() bool {
+	keys := &s.runner.Lookups
+	return s.sequential || keys.Carried(s.Context, keys.Latest()) == lookups.InTransaction
+}
+
 // Enclosing returns the innermost load that ctx derives from, or nil.
 func Enclosing(ctx context.Context) *Scope {
 	s, _ := ctx.Value(ScopeKey{}).(*Scope)

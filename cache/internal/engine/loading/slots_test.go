@@ -79,6 +79,9 @@ func TestEach_RunsInTheSlotsThatAreIdle(t *testing.T) {
 		}
 		Equal(t, "outside a load", rounds(t.Context()), 1)
 		Equal(t, "under Bypass", rounds(Bypass(t.Context())), 8)
+		first := hold(t, t.Context(), c, "first")
+		Equal(t, "in the first load", rounds(first.ctx), 1+8/MaxLoads)
+		first.finish()
 		h := hold(t, t.Context(), c, "k")
 		Equal(t, "in a load", rounds(h.ctx), 8/MaxLoads)
 		Equal(t, "slots in use afterwards", c.Client.Limiter.Running(), 1)
@@ -91,6 +94,7 @@ func TestEach_RunsInTheSlotsThatAreIdle(t *testing.T) {
 func TestEach_KeepsExtraSlotsWhileTheyAreInUse(t *testing.T) {
 	Run(t, func(t *testing.T, w *World) {
 		c := w.Cache()
+		hold(t, t.Context(), c, "first").finish()
 		h := hold(t, t.Context(), c, "k")
 		Start(t, func() []error {
 			return loading.Each(h.ctx, 3, func(i int) error {
