@@ -61,8 +61,11 @@ func (c *core) findings() (found []Finding) {
 	return found
 }
 
-// contextFindings returns the values in the contexts of callers that have recently kept their calls from being cached.
+// contextFindings returns what the contexts of callers have or lack that keeps their calls from being cached.
 func (c *core) contextFindings() (found []Finding) {
+	if c.LacksReaders() {
+		found = append(found, c.warning(base.NoReaders, "every call queries the database", base.NoReadersRemedy))
+	}
 	for _, use := range c.Lookups.Uses() {
 		if time.Since(use.At) < reportFailureFor {
 			what, do := base.DescribeUse(use)

@@ -102,12 +102,13 @@ func TestWrap_LoadersAndUpdatesCallTheOriginal(t *testing.T) {
 
 func TestWrap_ALoaderThatTracksDependenciesIsInvalidatedByTheFeed(t *testing.T) {
 	for name, read := range map[string]func(*world, instance, func(context.Context)){
-		"in a GET":  func(_ *world, in instance, get func(context.Context)) { get(context.Background()) },
+		"in a job":  func(_ *world, _ instance, get func(context.Context)) { get(context.Background()) },
+		"in a GET":  func(_ *world, in instance, get func(context.Context)) { in.serve("GET", handle(get)) },
 		"in a POST": func(_ *world, in instance, get func(context.Context)) { in.serve("POST", handle(get)) },
-		"during an outage": func(w *world, _ instance, get func(context.Context)) {
+		"during an outage": func(w *world, in instance, get func(context.Context)) {
 			outages["the feed is down"].begin(w)
 			time.Sleep(time.Second)
-			get(context.Background())
+			in.serve("GET", handle(get))
 			outages["the feed is down"].end(w)
 			time.Sleep(5 * time.Second)
 		},
@@ -115,14 +116,12 @@ func TestWrap_ALoaderThatTracksDependenciesIsInvalidatedByTheFeed(t *testing.T) 
 		t.Run(name, func(t *testing.T) {
 			asJob(t, func(t *testing.T, w *world) {
 				in := w.instance()
-				loader := cache.Single(func(ctx context.Context, _ int) (string, error) { return nameOf(ctx, in), nil })
-				above, err := cache.New(in.Client(), "above", loader, cache.Policy{TTL: time.Hour, TrackDependencies: true})
-				must(t, err)
+				above := in.track(t)
 				w.counting(func() { read(w, in, func(ctx context.Context) { _, _ = above.Get(ctx, 1) }) })
 				in.post(func() { w.rename("eve") })
 				synctest.Wait()
 				for range 2 {
-					if got, err := above.Get(t.Context(), 1); got != "eve" {
+					if got, err := in.read(above); got != "eve" {
 						t.Errorf("got %q, %v", got, err)
 					}
 					synctest.Wait()
@@ -141,20 +140,27 @@ func TestWrap_ATrackedEntryDoesNotOutliveTheDeclarations(t *testing.T) {
 		for i, d := range []tables.Dependency{tables.Key("users", "id"), tables.Key("users", "id").Ignore("seen_at")} {
 			set := w.newSet(cache.Config{})
 			in := instance{Set: set, byID: tables.Wrap(set, "by id", w.byID, d)}
-			loader := cache.Single(func(ctx context.Context, _ int) (string, error) { return nameOf(ctx, in), nil })
-			above, err := cache.New(in.Client(), "above", loader, cache.Policy{TTL: time.Hour, TrackDependencies: true})
-			must(t, err)
+			above := in.track(t)
 			w.start(set)
 			want := fmt.Sprint("name ", i)
 			in.post(func() { w.rename(want) })
 			w.counting(func() {
-				if got, err := above.Get(t.Context(), 1); got != want {
+				if got, err := in.read(above); got != want {
 					t.Errorf("release %d: got %q, %v", i, got, err)
 				}
 			})
 			must(t, set.Close())
 		}
 	})
+}
+
+// read returns the value of key 1 to a reader.
+func (in instance) read(c *cache.Cache[int, string]) (value string, err error) {
+	err = in.Read(context.Background(), func(ctx context.Context) error {
+		value, err = c.Get(ctx, 1)
+		return err
+	})
+	return value, err
 }
 
 func handle(f func(context.Context)) http.HandlerFunc {
@@ -257,7 +263,7 @@ func TestWrap_AnUntrackedCacheBypassesATrackedOneAboveAFunction(t *testing.T) {
 						_, elsewhere := open()
 						w.caches(in)
 						if c := (map[string]names{"here": middle, "elsewhere": elsewhere})[warmed]; c != nil {
-							w.counting(func() { _, _ = c.Get(t.Context(), 1) })
+							w.counting(func() { _, _ = in.read(c) })
 						}
 						top, err := cache.New[int, string](in.Client(), "top", nil, cache.Policy{TTL: time.Hour})
 						must(t, err)
@@ -267,8 +273,8 @@ func TestWrap_AnUntrackedCacheBypassesATrackedOneAboveAFunction(t *testing.T) {
 						if got, err := read(t.Context(), top, middle); got != "eve" || findings(in.Set) != "[]" {
 							t.Errorf("got %q, %v, with the findings %s", got, err, findings(in.Set))
 						}
-						w.counting(func() { _, _ = middle.Get(t.Context(), 1) })
-						if n := w.counting(func() { _, _ = middle.Get(t.Context(), 1) }); n != 0 {
+						w.counting(func() { _, _ = in.read(middle) })
+						if n := w.counting(func() { _, _ = in.read(middle) }); n != 0 {
 							t.Errorf("another caller has made %d queries", n)
 						}
 					})
@@ -292,7 +298,9 @@ func TestWrap_AnIndexBypassesATrackedCacheAboveAFunction(t *testing.T) {
 		must(t, err)
 		byName, err := cache.NewIndex(users, "by name", ids.Get, func(u *user) string { return u.Name })
 		must(t, err)
-		w.counting(func() { _, _ = ids.Get(t.Context(), "ada") })
+		w.counting(func() {
+			_ = set.Read(t.Context(), succeeding(func(ctx context.Context) { _, _ = ids.Get(ctx, "ada") }))
+		})
 
 		w.log.Freeze(true)
 		w.write(1, &user{ID: 1, Name: "ada"})

@@ -2,6 +2,7 @@ package tables_test
 
 import (
 	"context"
+	"maps"
 	"net/http"
 	"net/http/httptest"
 	"runtime/pprof"
@@ -94,12 +95,23 @@ func TestWrap_ACallerThatIsNotAReaderLosesNoUpdate(t *testing.T) {
 			})
 		}),
 	}
+	ways := maps.Clone(waysToCall)
+	ways["through a tracked cache"] = func(ctx context.Context, in instance) string {
+		name, _ := in.tracked.Get(ctx, 1)
+		return name
+	}
+	ways["through a batch of that cache"] = func(ctx context.Context, in instance) string {
+		names, _ := in.tracked.GetMany(ctx, []int{1})
+		return names[1]
+	}
 	for name, run := range callers {
-		for way, call := range waysToCall {
+		for way, call := range ways {
 			t.Run(name+" "+way, func(t *testing.T) {
 				asJob(t, func(t *testing.T, w *world) {
 					in := w.instance()
 					w.caches(in)
+					in.tracked = in.track(t)
+					w.counting(func() { in.serve("GET", handle(func(ctx context.Context) { call(ctx, in) })) })
 					w.log.Freeze(true)
 					saved := make(chan string, 1)
 					run(in, func(ctx context.Context) {
@@ -205,10 +217,8 @@ func TestRead_ServesCallsWithOtherLabelsAgainAfterAnAbandonedLoad(t *testing.T) 
 func TestWrite_BypassesATrackedCacheAboveAFunction(t *testing.T) {
 	asJob(t, func(t *testing.T, w *world) {
 		in := w.instance()
-		loader := cache.Single(func(ctx context.Context, _ int) (string, error) { return nameOf(ctx, in), nil })
-		above, err := cache.New(in.Client(), "above", loader, cache.Policy{TTL: time.Hour, TrackDependencies: true})
-		must(t, err)
-		w.counting(func() { _, _ = above.Get(t.Context(), 1) })
+		above := in.track(t)
+		w.counting(func() { _, _ = in.read(above) })
 		in.serve("POST", handle(func(ctx context.Context) {
 			for i, ctx := range []context.Context{ctx, context.Background()} {
 				want := strings.Repeat("eve", i+1)
@@ -245,6 +255,57 @@ func TestCheck_ReportsAFunctionThatNoReaderCalls(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestCheck_ReportsATrackedCacheThatNoReaderCalls(t *testing.T) {
+	asJob(t, func(t *testing.T, w *world) {
+		in := w.instance()
+		above := in.track(t)
+		for range 1000 {
+			_, _ = above.Get(t.Context(), 1)
+		}
+		if got := findings(in.Set); !strings.Contains(got, `"above" is called often, but never by a request or job that only reads`) {
+			t.Errorf("got %s", got)
+		}
+		w.counting(func() { _, _ = in.read(above) })
+		if n := w.counting(func() { _, _ = in.read(above) }); n != 0 || findings(in.Set) != "[]" {
+			t.Errorf("a reader has made %d queries, with the findings %s", n, findings(in.Set))
+		}
+	})
+}
+
+func TestRead_DoesNotServeAnUntrackedReadOfALoader(t *testing.T) {
+	asJob(t, func(t *testing.T, w *world) {
+		in := w.outdated()
+		load := func(ctx context.Context) (name string, err error) {
+			err = in.Read(cache.Untracked(ctx), succeeding(func(ctx context.Context) { name = nameOf(ctx, in) }))
+			return name, err
+		}
+		if got, err := in.track(t).Fetch(t.Context(), 1, load); got != "eve" {
+			t.Errorf("got %q, %v", got, err)
+		}
+	})
+}
+
+func TestShadow_FillsATrackedCacheForACallerWithoutAScope(t *testing.T) {
+	asJob(t, func(t *testing.T, w *world) {
+		in := w.instance()
+		above := in.track(t)
+		for _, c := range in.Client().Caches() {
+			must(t, c.SetMode(cache.ModeShadow))
+		}
+		for id := range 3 {
+			w.counting(func() { _, _ = above.Get(t.Context(), id) })
+		}
+		if compared := cachetest.Verify(t, in.Client()); compared != 4 {
+			t.Errorf("%d results are cached", compared)
+		}
+		w.log.Freeze(true)
+		w.rename("eve")
+		if got, err := above.Get(t.Context(), 1); got != "eve" {
+			t.Errorf("got %q, %v", got, err)
+		}
+	})
 }
 
 func TestShadow_FillsTheCacheForACallerWithoutAScope(t *testing.T) {
@@ -289,15 +350,13 @@ func TestShadow_NeitherFailsJobsNorTakesThemForReaders(t *testing.T) {
 
 func TestShadow_ATrackedEntryIsStoredOnlyIfTheAuditedResultIsCurrent(t *testing.T) {
 	for name, want := range map[string]error{"ada": nil, "eve": cache.ErrNotCached} {
-		asJob(t, func(t *testing.T, w *world) {
+		inWorld(t, func(t *testing.T, w *world) {
 			in := w.instance()
 			w.caches(in)
 			must(t, in.Client().Caches()[0].SetMode(cache.ModeShadow))
 			w.log.Freeze(true)
 			w.rename(name)
-			loader := cache.Single(func(ctx context.Context, _ int) (string, error) { return nameOf(ctx, in), nil })
-			above, err := cache.New(in.Client(), "tracking", loader, cache.Policy{TTL: time.Hour, TrackDependencies: true})
-			must(t, err)
+			above := in.track(t)
 			got, _ := above.Get(t.Context(), 1)
 			synctest.Wait()
 			if _, err := above.GetCached(t.Context(), 1); got != name || err != want {

@@ -156,6 +156,16 @@ type instance struct {
 	byID   func(context.Context, int64) (*user, error)
 	byName func(string) (*user, error)
 	ofTeam func(int64) ([]*user, error)
+
+	tracked *cache.Cache[int, string] // set only by the tests that need it; see track
+}
+
+// track returns a cache of the name of user 1, which tracks its dependency on byID.
+func (in instance) track(t *testing.T) *cache.Cache[int, string] {
+	loader := cache.Single(func(ctx context.Context, _ int) (string, error) { return nameOf(ctx, in), nil })
+	c, err := cache.New(in.Client(), "above", loader, cache.Policy{TTL: time.Hour, TrackDependencies: true})
+	must(t, err)
+	return c
 }
 
 // declare returns an instance that has yet to start.

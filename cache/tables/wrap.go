@@ -60,7 +60,6 @@ type function struct {
 	cache      *cache.Cache[call, deepcopy.Source]
 	engine     *engine.Engine
 	audits     audits
-	demand     demand
 }
 
 // loadTimeout frees the callers that share a query that hangs. Each then makes its own.

@@ -3,6 +3,7 @@ package engine
 import (
 	"context"
 
+	"github.com/go-nearside/nearside/cache/internal/caller"
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
 	"github.com/go-nearside/nearside/cache/internal/engine/loading"
 	"github.com/go-nearside/nearside/cache/internal/engine/reading"
@@ -33,13 +34,20 @@ func (e *Engine) LocalFor(ctx context.Context) (tier *local.Tier, observed bool)
 //	off      an uncached read
 func (e *Engine) Read(ctx context.Context, p *reading.Plan, ops ...*reading.Op) {
 	ctx = e.Immediate(ctx)
-	if !e.Reader.MustBypass(ctx) {
+	if !e.Reader.MustBypass(ctx) || e.FillsWithoutScope(ctx) {
 		e.readInMode(ctx, p, ops)
 	}
 	if e.Reader.MustBypass(ctx) { // that read may have been the first to show it
+		e.NoteOtherCaller(caller.Of(ctx).Roles())
 		loading.RecorderOf(ctx).RecordUncached()
 		e.Reader.Read(mode.With(ctx, func(m *mode.Mode) { m.Bypass = true }), p, ops)
 	}
+}
+
+// FillsWithoutScope reports whether a caller that is not a reader fills the cache all the same. In shadow mode, it gets the result
+// of the source anyway, and a test expects entries.
+func (e *Engine) FillsWithoutScope(ctx context.Context) bool {
+	return e.Rollout() == base.RolloutShadow && caller.Of(ctx).Roles() == 0 && !mode.Of(ctx).Bypasses()
 }
 
 func (e *Engine) readInMode(ctx context.Context, p *reading.Plan, ops []*reading.Op) {

@@ -99,7 +99,7 @@ var tablesMutants = []mutant{
 	},
 	{
 		name:  "tables: a caller without a scope gets cached results",
-		edits: []edit{{"cache/tables/direct.go", "return roles.Has(caller.Reader)", "return true"}},
+		edits: []edit{{"cache/internal/engine/loading/readers.go", "return roles.Has(caller.Reader)", "return true"}},
 		test:  "TestWrap_ACallerThatIsNotAReaderLosesNoUpdate", in: "./cache/tables",
 	},
 	{
@@ -166,6 +166,16 @@ var tablesMutants = []mutant{
 		name:  "tables: an untracked cache reads a tracked entry",
 		edits: []edit{{"cache/tables/wrap.go", "f.engine.FollowsFeed.Store(true)", ""}},
 		test:  "TestWrap_AnUntrackedCacheBypassesATrackedOneAboveAFunction", in: "./cache/tables",
+	},
+	{
+		name:  "tables: a job reads a tracked entry",
+		edits: []edit{{"cache/internal/engine/reading/private.go", "return !reader", "return !reader && caller.Of(ctx).Roles() != 0"}},
+		test:  "TestWrap_ACallerThatIsNotAReaderLosesNoUpdate", in: "./cache/tables",
+	},
+	{
+		name:  "context: the first batch uses a transaction concurrently",
+		edits: []edit{{"cache/internal/engine/loading/each.go", " && !s.lookups.FoundTransaction()", ""}},
+		test:  "TestPrivate_TheFirstBatchUsesATransactionInTurn", in: "./cache/internal/suite/read",
 	},
 	{
 		name:  "tables: a key is trusted before its column is known",

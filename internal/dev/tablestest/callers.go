@@ -21,8 +21,8 @@ type (
 // visits has a column that its declaration ignores, so a cached one is usually stale.
 type visits struct{ Seen int64 }
 
-func (s *store) queryVisits() (v visits, err error) {
-	err = s.db.QueryRow("SELECT COALESCE(MAX(seen), 0) FROM users").Scan(&v.Seen)
+func (s *store) queryVisits(ctx context.Context) (v visits, err error) {
+	err = s.db.QueryRowContext(ctx, "SELECT COALESCE(MAX(seen), 0) FROM users").Scan(&v.Seen)
 	return v, err
 }
 
@@ -64,9 +64,13 @@ func (f *fleet) compareContexts(in *instance) {
 
 // countVisit reads a value, adds one and saves it, as a random caller that is not a reader.
 func (f *fleet) countVisit(in *instance) {
+	read := in.wrapped.visits
+	if f.random.IntN(2) == 0 {
+		read = func(ctx context.Context) (visits, error) { return in.visits.Get(ctx, 0) }
+	}
 	save := func() {
-		got, errGot := in.wrapped.visits()
-		want, errWant := in.original.visits()
+		got, errGot := read(context.Background())
+		want, errWant := in.original.visits(context.Background())
 		_, errSave := f.db.Exec(fmt.Sprint("UPDATE users SET seen = ", got.Seen+1))
 		if err := errors.Join(errGot, errWant, errSave); got != want || err != nil {
 			f.t.Errorf("an update was lost: read %d instead of %d, %v", got.Seen, want.Seen, err)

@@ -51,6 +51,7 @@ type instance struct {
 
 	// These caches load from wrapped functions. Writers invalidate only the first.
 	above, tracking *cache.Cache[int64, string]
+	visits          *cache.Cache[int64, visits]
 }
 
 // Compare makes random writes through random instances. After each, the wrapped functions of every instance must return what
@@ -91,6 +92,12 @@ func (f *fleet) start(release int, changes *feed.Feed) *instance {
 	in.wrapped.wrap(set)
 	in.above = f.newCache(set, "above", in.wrapped.describeUser, cache.Policy{TTL: time.Hour})
 	in.tracking = f.newCache(set, "tracking", in.wrapped.countOrders, cache.Policy{TTL: time.Hour, TrackDependencies: true})
+	stale := cache.Hooks[int64, visits]{Equal: func(_, _ visits) bool { return true }}
+	loadVisits := func(ctx context.Context, _ int64) (visits, error) { return in.wrapped.visits(ctx) }
+	in.visits, err = cache.New(set.Client(), "tracked visits", cache.Single(loadVisits), cache.Policy{TTL: time.Hour, TrackDependencies: true}, stale)
+	if err != nil {
+		f.t.Fatal(err)
+	}
 
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
@@ -107,9 +114,12 @@ func (f *fleet) start(release int, changes *feed.Feed) *instance {
 	}
 	running.Go(func() { // these loads race with the writes
 		for ctx.Err() == nil {
-			in.serve(http.MethodGet, func(context.Context) { in.wrapped.readAll(ctx) })
+			in.serve(http.MethodGet, func(context.Context) {
+				in.wrapped.readAll(ctx)
+				_, _ = in.tracking.GetMany(ctx, allUsers)
+				_, _ = in.visits.Get(ctx, 0)
+			})
 			_, _ = in.above.GetMany(ctx, allUsers)
-			_, _ = in.tracking.GetMany(ctx, allUsers)
 			time.Sleep(5 * time.Millisecond)
 		}
 	})
@@ -149,7 +159,7 @@ func (f *fleet) run(in *instance, method string, handle func(context.Context)) {
 
 func (in *instance) hits() (n uint64) {
 	for _, c := range in.set.Client().Caches() {
-		if c.Name() != in.above.Name() && c.Name() != in.tracking.Name() {
+		if !slices.Contains([]string{in.above.Name(), in.tracking.Name(), in.visits.Name()}, c.Name()) {
 			n += c.Stats().LocalHits
 		}
 	}
@@ -257,7 +267,8 @@ func (f *fleet) compare(i int, writer *instance) {
 	want := in.original.readAll(f.t.Context())
 	if f.settled {
 		consistent := cache.Consistent(f.t.Context())
-		got = slices.Concat(got, describeAll(consistent, "above", in.above.Get), describeAll(consistent, "tracking", in.tracking.Get))
+		got = slices.Concat(got, describeAll(consistent, "above", in.above.Get))
+		f.run(in, http.MethodGet, func(context.Context) { got = slices.Concat(got, describeAll(consistent, "tracking", in.tracking.Get)) })
 		want = slices.Concat(want, describeAll(consistent, "above", in.original.describeUser), describeAll(consistent, "tracking", in.original.countOrders))
 	}
 	if slices.Equal(got, want) {

@@ -54,7 +54,7 @@ type store struct {
 	revenue     func() (int64, error)
 	profile     func(context.Context, int64) (string, error)
 	sumOrders   func(context.Context, querier, *orderFilter) (count, sum int64, err error)
-	visits      func() (visits, error)
+	visits      func(context.Context) (visits, error)
 	greeting    func(context.Context) (string, error)
 }
 
@@ -205,6 +205,6 @@ func (s *store) readAll(ctx context.Context) (results []string) {
 	record("revenue", sum, err)
 	greeting, err := s.greeting(ctx)
 	record("greeting", greeting, err)
-	_, _ = s.visits() // only cached, because it may be stale
+	_, _ = s.visits(ctx) // only cached, because it may be stale
 	return results
 }

@@ -49,6 +49,7 @@ type Cache struct {
 	Lookups lookups.Keys
 	// FollowsFeed is set for the cache of a wrapped function, and once an entry of any other has depended on one.
 	FollowsFeed atomic.Bool
+	demand      demand
 	Counters    Counters
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/go-nearside/nearside/cache/internal/caller"
+	"github.com/go-nearside/nearside/cache/internal/engine/loading"
 	"github.com/go-nearside/nearside/cache/internal/lookups"
 	"github.com/go-nearside/nearside/cache/internal/mode"
 )
@@ -42,9 +43,12 @@ func (r *Reader) replaceUnsuitable(ctx context.Context, p *Plan, ops []*Op) {
 // MustBypass reports whether the cache has entries that a feed invalidates, and the caller may keep or save what it builds from
 // them. The feed would not invalidate that.
 func (r *Reader) MustBypass(ctx context.Context) bool {
-	if !r.Kind.Tracked || !r.FollowsFeed.Load() {
+	if !r.Kind.Tracked || !r.FollowsFeed.Load() || mode.Of(ctx).Bypasses() {
 		return false
 	}
-	m := mode.Of(ctx)
-	return !m.Bypasses() && (m.Excluded || caller.Of(ctx).Roles().Has(caller.Loader|caller.Writer))
+	reader := loading.IsReader(ctx, caller.Of(ctx).Roles())
+	if reader {
+		r.NoteReader()
+	}
+	return !reader
 }
