@@ -8,12 +8,14 @@ import (
 	"runtime/pprof"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/go-nearside/nearside/cache"
 	"github.com/go-nearside/nearside/cache/cachetest"
+	"github.com/go-nearside/nearside/cache/internal/caller"
 )
 
 // A caller that the library did not know got cached rows, so most of 100 sequential increments were lost.
@@ -287,6 +289,47 @@ func TestRead_DoesNotServeAnUntrackedReadOfALoader(t *testing.T) {
 	})
 }
 
+// A Write that ended between two checks of the caller left a read without a result.
+func TestRead_ATrackedCacheAnswersWhileItsReaderWrites(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		in := w.instance()
+		above := in.track(t)
+		w.counting(func() { _, _ = above.Get(t.Context(), 1) })
+		var done atomic.Bool
+		var writer sync.WaitGroup
+		defer writer.Wait()
+		defer done.Store(true)
+		writer.Go(func() {
+			for !done.Load() {
+				caller.Run(t.Context(), caller.Writer, func(context.Context) {})
+			}
+		})
+		for range 20000 {
+			if got, err := above.Get(t.Context(), 1); got != "ada" {
+				t.Fatalf("got %q, %v", got, err)
+			}
+		}
+	})
+}
+
+func TestRead_ServesALoaderThatTracksAnIndex(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		in := w.instance()
+		find := func(context.Context, string) (int, error) { return 1, nil }
+		byName, err := cache.NewIndex(in.track(t), "by name", find, func(name string) string { return name })
+		must(t, err)
+		outer, err := cache.New(in.Client(), "outer", cache.Single(byName.Get), cache.Policy{TTL: time.Hour, TrackDependencies: true})
+		must(t, err)
+		get := func() { _, _ = outer.Get(t.Context(), "ada") }
+		for range 3 {
+			w.counting(get)
+		}
+		if n := w.counting(get); n != 0 {
+			t.Errorf("%d queries", n)
+		}
+	})
+}
+
 func TestShadow_FillsATrackedCacheForACallerWithoutAScope(t *testing.T) {
 	asJob(t, func(t *testing.T, w *world) {
 		in := w.instance()
@@ -299,6 +342,9 @@ func TestShadow_FillsATrackedCacheForACallerWithoutAScope(t *testing.T) {
 		}
 		if compared := cachetest.Verify(t, in.Client()); compared != 4 {
 			t.Errorf("%d results are cached", compared)
+		}
+		if n := w.counting(func() { _, _ = above.Get(t.Context(), 1) }); n != 1 {
+			t.Errorf("a hit has cost %d queries", n)
 		}
 		w.log.Freeze(true)
 		w.rename("eve")

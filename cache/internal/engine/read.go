@@ -34,10 +34,18 @@ func (e *Engine) LocalFor(ctx context.Context) (tier *local.Tier, observed bool)
 //	off      an uncached read
 func (e *Engine) Read(ctx context.Context, p *reading.Plan, ops ...*reading.Op) {
 	ctx = e.Immediate(ctx)
-	if !e.Reader.MustBypass(ctx) || e.FillsWithoutScope(ctx) {
+	bypasses := e.Reader.MustBypass(ctx)
+	switch {
+	case !bypasses:
 		e.readInMode(ctx, p, ops)
+		bypasses = e.Reader.MustBypass(ctx) // that read may have been the first to show it
+	case e.FillsWithoutScope(ctx):
+		if !e.Reader.Locate(ops) {
+			return
+		}
+		e.readTrial(ctx, p, ops)
 	}
-	if e.Reader.MustBypass(ctx) { // that read may have been the first to show it
+	if bypasses {
 		e.NoteOtherCaller(caller.Of(ctx).Roles())
 		loading.RecorderOf(ctx).RecordUncached()
 		e.Reader.Read(mode.With(ctx, func(m *mode.Mode) { m.Bypass = true }), p, ops)

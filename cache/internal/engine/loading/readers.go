@@ -15,11 +15,6 @@ import (
 //   - A wrapped function holds one of the MaxLoads, so waiting for another could deadlock.
 func IsReader(ctx context.Context, roles caller.Role) bool {
 	m := mode.Of(ctx)
-	if roles.Has(caller.Writer|caller.Loader) || m.Bypasses() || m.Excluded {
-		return false
-	}
-	if roles.Has(caller.Tracker) {
-		return RecorderOf(ctx) != nil
-	}
-	return roles.Has(caller.Reader)
+	mayKeep := roles.Has(caller.Writer|caller.Loader) || m.Excluded
+	return roles.Has(caller.Reader|caller.Tracker) && !mayKeep && !m.Bypasses()
 }
