@@ -110,6 +110,9 @@ func classify(v any) value {
 	return value{k.(kind), v}
 }
 
+// IsTransaction reports whether a value is a transaction.
+func IsTransaction(v any) bool { return classify(v).kind == transaction }
+
 func kindOf(t reflect.Type) kind {
 	_, commits := t.MethodByName("Commit") // with any but a constant name, the linker would keep every method
 	_, rollsBack := t.MethodByName("Rollback")
@@ -134,5 +137,5 @@ func isGORMPool(db reflect.Value) bool {
 		}
 		db = db.FieldByName(field)
 	}
-	return db.Kind() == reflect.Interface && !db.IsNil() && classify(db.Interface()).kind != transaction
+	return db.Kind() == reflect.Interface && !db.IsNil() && !IsTransaction(db.Interface())
 }

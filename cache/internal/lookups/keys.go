@@ -41,7 +41,7 @@ type Keys struct {
 	// Warn is called for the first Use of each key with each cause.
 	Warn func(Use)
 
-	latest   atomic.Uint32 // the Set of the latest load that has found a row, or else of the first; it includes the declared keys
+	latest   atomic.Uint32 // the Set of the latest load that has found a row, including the declared keys
 	learned  atomic.Bool   // a load has ended without a failure
 	mu       sync.Mutex    // serializes the changes of known, sets and numbers
 	known    atomic.Pointer[[]*knownKey]
@@ -179,7 +179,7 @@ func (ks *Keys) OfWrites() Set {
 
 // HasTransaction reports whether a context has a transaction under any known key.
 func (ks *Keys) HasTransaction(ctx context.Context) bool {
-	return slices.ContainsFunc(ks.all(), func(k *knownKey) bool { return classify(ctx.Value(k.key)).kind == transaction })
+	return slices.ContainsFunc(ks.all(), func(k *knownKey) bool { return IsTransaction(ctx.Value(k.key)) })
 }
 
 // Privacy tells why a call is not cached.

@@ -38,21 +38,6 @@ func (l *Log) Note(key, result any) {
 	}
 }
 
-// FoundTransaction reports whether a lookup has found one so far. l may be nil.
-func (l *Log) FoundTransaction() bool {
-	if l == nil {
-		return false
-	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for _, v := range l.found {
-		if v.kind == transaction {
-			return true
-		}
-	}
-	return false
-}
-
 func (l *Log) end() map[any]value {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -60,8 +45,8 @@ func (l *Log) end() map[any]value {
 	return l.found
 }
 
-// Outcome is how a load has ended. Loggers read the context after an error or a missing row, which therefore tells what
-// the next load will look up only if there has been no other.
+// Outcome is how a load has ended. Loggers read the context after an error or a missing row, which therefore does not tell what
+// the next load will look up.
 type Outcome uint8
 
 const (
@@ -144,19 +129,13 @@ func (k *knownKey) noteSeen(v value) {
 }
 
 func (ks *Keys) learn(outcome Outcome, keys []*knownKey) {
-	if outcome == Failed {
+	if outcome != Failed {
+		setOnce(&ks.learned)
+	}
+	if outcome != FoundRow {
 		return
 	}
-	predicts := outcome == FoundRow || !ks.Learned()
-	if predicts {
-		ks.expect(ks.number(keys))
-	}
-	setOnce(&ks.learned)
-}
-
-// expect sets Latest, if that changes it; see setOnce.
-func (ks *Keys) expect(s Set) {
-	if s != ks.Latest() {
+	if s := ks.number(keys); s != ks.Latest() {
 		ks.latest.Store(uint32(s))
 	}
 }

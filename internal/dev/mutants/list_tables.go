@@ -99,7 +99,7 @@ var tablesMutants = []mutant{
 	},
 	{
 		name:  "tables: a caller without a scope gets cached results",
-		edits: []edit{{"cache/internal/engine/loading/readers.go", "return roles.Has(caller.Reader)", "return true"}},
+		edits: []edit{{"cache/internal/engine/loading/readers.go", "roles.Has(caller.Reader|caller.Tracker) && ", ""}},
 		test:  "TestWrap_ACallerThatIsNotAReaderLosesNoUpdate", in: "./cache/tables",
 	},
 	{
@@ -174,8 +174,23 @@ var tablesMutants = []mutant{
 	},
 	{
 		name:  "context: the first batch uses a transaction concurrently",
-		edits: []edit{{"cache/internal/engine/loading/each.go", " && !s.lookups.FoundTransaction()", ""}},
-		test:  "TestPrivate_TheFirstBatchUsesATransactionInTurn", in: "./cache/internal/suite/read",
+		edits: []edit{{"cache/internal/engine/loading/turn.go", "make(chan struct{}, 1)", "make(chan struct{}, maxEach)"}},
+		test:  "TestPrivate_ABatchUsesATransactionInTurn", in: "./cache/internal/suite/read",
+	},
+	{
+		name:  "context: the parts of a batch use a transaction concurrently",
+		edits: []edit{{"cache/internal/engine/loading/runner.go", "scope.group.transaction.run(", "new(turn).run("}},
+		test:  "TestPrivate_ThePartsOfABatchUseATransactionInTurn", in: "./cache/internal/suite/read",
+	},
+	{
+		name:  "context: the call with the transaction waits for another",
+		edits: []edit{{"cache/internal/engine/loading/deadlock.go", "if s.foundTx.Load() {", "if false {"}},
+		test:  "TestPrivate_ACallWithTheTransactionDoesNotWaitForOneThatNeedsIt", in: "./cache/internal/suite/read",
+	},
+	{
+		name:  "tables: a read whose caller changes its role has no result",
+		edits: []edit{{"cache/internal/engine/read.go", "if bypasses {", "if bypasses && e.Reader.MustBypass(ctx) {"}},
+		test:  "TestRead_ATrackedCacheAnswersWhileItsReaderWrites", in: "./cache/tables",
 	},
 	{
 		name:  "tables: a key is trusted before its column is known",

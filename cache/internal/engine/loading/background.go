@@ -28,7 +28,7 @@ type keyContextLoader struct {
 
 func (l *keyContextLoader) Load(ctx context.Context, keys []base.Key) Loaded {
 	if len(keys) > 1 {
-		return loadEach(ctx, keys, func(key base.Key) Loaded { return l.Load(ctx, []base.Key{key}) })
+		return loadEach(ctx, keys, func(ctx context.Context, key base.Key) Loaded { return l.Load(ctx, []base.Key{key}) })
 	}
 	values := l.contextOf(ctx, keys[0])
 	if values == nil {

@@ -15,7 +15,7 @@ import (
 // waitGraph guards Group.waitsFor. It is global because loaders can read the caches of other clients.
 var waitGraph sync.Mutex
 
-// BeginWait records that the loads around s wait for another one, until end is called. It reports false if that would
+// BeginWait records that the loads around s wait for another one, until end is called. It reports false if that could
 // deadlock.
 func (s *Scope) BeginWait(other *Group) (end func(), ok bool) {
 	if s == nil {
@@ -23,6 +23,9 @@ func (s *Scope) BeginWait(other *Group) (end func(), ok bool) {
 	}
 	chain := map[*Group]bool{}
 	for ; s != nil; s = s.outer {
+		if s.foundTx.Load() { // the other load may be waiting for its turn
+			return nil, false
+		}
 		if s.group != nil && !s.ended.Load() {
 			chain[s.group] = true
 		}

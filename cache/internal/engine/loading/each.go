@@ -1,6 +1,7 @@
 package loading
 
 import (
+	"cmp"
 	"context"
 	"sync"
 	"sync/atomic"
@@ -8,7 +9,6 @@ import (
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
 	"github.com/go-nearside/nearside/cache/internal/engine/tracking"
 	"github.com/go-nearside/nearside/cache/internal/loadlimit"
-	"github.com/go-nearside/nearside/cache/internal/lookups"
 	"github.com/go-nearside/nearside/cache/internal/mode"
 	"github.com/go-nearside/nearside/internal/guard"
 )
@@ -16,21 +16,25 @@ import (
 // maxEach limits the concurrent calls of Each.
 const maxEach = 16
 
-// Each calls load for n keys, concurrently as far as load slots are free, except in a transaction, which runs one query at a
-// time. It returns their errors, with exactly ErrNotFound for a missing row.
-func Each(ctx context.Context, n int, load func(i int) error) []error {
+// Each calls load for n keys, concurrently as far as load slots are free. It returns their errors, with exactly
+// ErrNotFound for a missing row.
+func Each(ctx context.Context, n int, load func(ctx context.Context, i int) error) []error {
 	errs := make([]error, n)
-	slots := newEachSlots(ctx, n)
+	slots := newEachSlots(ctx)
 	var calls sync.WaitGroup
+	var transaction turn
 	for i := range n {
 		if err := ctx.Err(); err != nil {
 			errs[i] = err
 			continue
 		}
-		slots.take(i)
+		slots.take()
 		calls.Go(func() {
 			defer slots.put()
-			guard.Run(func() error { return load(i) }, func(err error) {
+			guard.Run(func() (err error) {
+				refused := transaction.run(ctx, func(ctx context.Context) { err = load(ctx, i) })
+				return cmp.Or(refused, err)
+			}, func(err error) {
 				if base.IsAbsent(err) {
 					err = base.ErrNotFound
 				}
@@ -46,43 +50,35 @@ func Each(ctx context.Context, n int, load func(i int) error) []error {
 // eachSlots are the load slots of one call of Each: that of the whole load, and extra ones that were idle.
 type eachSlots struct {
 	limiter *loadlimit.Limiter // nil if the load has no slot
-	lookups *lookups.Log       // of the load; nil if there is none
-	alone   int                // the number of calls at the beginning that run without another
+	most    int
 	held    int
 	free    chan struct{} // has an element for each slot that is held but not in use
 }
 
-func newEachSlots(ctx context.Context, calls int) *eachSlots {
-	s := &eachSlots{held: 1, free: make(chan struct{}, maxEach)}
+func newEachSlots(ctx context.Context) *eachSlots {
+	s := &eachSlots{most: maxEach, held: 1, free: make(chan struct{}, maxEach)}
 	s.put()
 
 	scope := Enclosing(ctx)
 	if scope != nil {
 		s.limiter = scope.limiter
 	}
-	switch {
-	case mode.Of(ctx).Bypasses(), scope.InAudit():
-		s.alone = calls
-	case scope == nil, scope.runner == nil:
-	case !scope.runner.Lookups.Learned(): // the first call shows whether the loader finds a transaction
-		s.alone = 1
-		s.lookups = &scope.lookups
-	case scope.hasTransaction():
-		s.alone = calls
+	inTransaction := scope != nil && scope.sequential
+	if mode.Of(ctx).Bypasses() || scope.InAudit() || inTransaction {
+		s.most = 1
 	}
 	return s
 }
 
-// take waits for a slot for call i.
-func (s *eachSlots) take(i int) {
+// take waits for a slot.
+func (s *eachSlots) take() {
 	select {
 	case <-s.free:
 		return
 	default:
 	}
 
-	concurrent := i > s.alone && !s.lookups.FoundTransaction()
-	if concurrent && s.held < maxEach && s.limiter.TryAcquire() {
+	if s.held < s.most && s.limiter.TryAcquire() {
 		s.held++
 		return
 	}
@@ -100,10 +96,10 @@ func (s *eachSlots) releaseExtra() {
 }
 
 // loadEach loads each key with a separate call.
-func loadEach(ctx context.Context, keys []base.Key, load func(base.Key) Loaded) Loaded {
+func loadEach(ctx context.Context, keys []base.Key, load func(context.Context, base.Key) Loaded) Loaded {
 	results := make([]Result, len(keys))
-	errs := Each(ctx, len(keys), func(i int) error {
-		one := load(keys[i])
+	errs := Each(ctx, len(keys), func(ctx context.Context, i int) error {
+		one := load(ctx, keys[i])
 		results[i] = one.At(0)
 		return results[i].Err
 	})
@@ -122,8 +118,8 @@ func (r *Runner) loadTracked(scope *Scope, loader Loader) Loaded {
 	}
 
 	var foreign atomic.Int64
-	out := loadEach(scope, scope.keys, func(key base.Key) Loaded {
-		one := r.loadRecorded(scope, &tracked, loader, key)
+	out := loadEach(scope, scope.keys, func(ctx context.Context, key base.Key) Loaded {
+		one := r.loadRecorded(ctx, &tracked, loader, key)
 		foreign.Add(int64(one.Foreign))
 		return one
 	})
@@ -132,9 +128,10 @@ func (r *Runner) loadTracked(scope *Scope, loader Loader) Loaded {
 }
 
 // loadRecorded loads one key of a load in a scope of its own, which records the loader's reads.
-func (r *Runner) loadRecorded(whole *Scope, tracked *mode.Mode, loader Loader, key base.Key) Loaded {
+func (r *Runner) loadRecorded(ctx context.Context, tracked *mode.Mode, loader Loader, key base.Key) Loaded {
+	whole := Enclosing(ctx)
 	reads := tracking.NewRecorder(r.Cache)
-	scope := &Scope{Context: whole, outer: whole, depth: whole.depth, mode: tracked, recent: whole.recent, reads: reads}
+	scope := &Scope{Context: ctx, outer: whole, depth: whole.depth, mode: tracked, recent: whole.recent, reads: reads}
 	out := r.classifier.load(scope, loader, []base.Key{key})
 	reads.Finish()
 	if scope.askedRecent.Load() {

@@ -24,10 +24,11 @@ type Group struct {
 	caller  context.Context // of the call; only the loader may read it
 	inTx    bool            // the call is inside InTx
 
-	background *background // nil unless it is a refresh or an audit
-	waiters    atomic.Int64
-	priority   loadlimit.Priority
-	waitsFor   map[*Group]int // guarded by waitGraph; the number of its loaders' waits for each other group
+	background  *background // nil unless it is a refresh or an audit
+	waiters     atomic.Int64
+	priority    loadlimit.Priority
+	transaction turn           // its keys can be split among several loads
+	waitsFor    map[*Group]int // guarded by waitGraph; the number of its loaders' waits for each other group
 }
 
 // background is the part of a Group that only refreshes and audits have.

@@ -46,6 +46,7 @@ type Scope struct {
 	lagLimit       servertime.Atomic[servertime.Client] // the earliest among the entries that the loader has read, or 0
 	askedRecent    atomic.Bool
 	ended          atomic.Bool
+	foundTx        atomic.Bool // the loader has found a transaction, and so may hold a turn
 	nestedNotFound atomic.Bool // a read by the loader returned ErrNotFound
 	remembered     sync.Map    // see Remember
 	values         sync.Map    // of the context, by key; see Value
@@ -71,6 +72,9 @@ func (s *Scope) Value(key any) any {
 	if s.runner != nil {
 		s.lookups.Note(key, value)
 	}
+	if lookups.IsTransaction(value) {
+		s.foundTx.Store(true)
+	}
 	return value
 }
 
@@ -86,13 +90,6 @@ func (s *Scope) valueOfCaller(key any) any {
 		s.values.Store(key, value)
 	}
 	return value
-}
-
-// hasTransaction reports whether the loader is expected to find a transaction in its context. Another load may have shown its key
-// since this one was started.
-func (s *Scope) hasTransaction() bool {
-	keys := &s.runner.Lookups
-	return s.sequential || keys.Carried(s.Context, keys.Latest()) == lookups.InTransaction
 }
 
 // Enclosing returns the innermost load that ctx derives from, or nil.

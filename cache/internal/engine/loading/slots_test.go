@@ -71,7 +71,7 @@ func TestEach_RunsInTheSlotsThatAreIdle(t *testing.T) {
 		// rounds returns the number of seconds that eight calls of one second take.
 		rounds := func(ctx context.Context) int {
 			began := time.Now()
-			loading.Each(ctx, 8, func(int) error {
+			loading.Each(ctx, 8, func(context.Context, int) error {
 				time.Sleep(time.Second)
 				return nil
 			})
@@ -79,9 +79,6 @@ func TestEach_RunsInTheSlotsThatAreIdle(t *testing.T) {
 		}
 		Equal(t, "outside a load", rounds(t.Context()), 1)
 		Equal(t, "under Bypass", rounds(Bypass(t.Context())), 8)
-		first := hold(t, t.Context(), c, "first")
-		Equal(t, "in the first load", rounds(first.ctx), 1+8/MaxLoads)
-		first.finish()
 		h := hold(t, t.Context(), c, "k")
 		Equal(t, "in a load", rounds(h.ctx), 8/MaxLoads)
 		Equal(t, "slots in use afterwards", c.Client.Limiter.Running(), 1)
@@ -94,10 +91,9 @@ func TestEach_RunsInTheSlotsThatAreIdle(t *testing.T) {
 func TestEach_KeepsExtraSlotsWhileTheyAreInUse(t *testing.T) {
 	Run(t, func(t *testing.T, w *World) {
 		c := w.Cache()
-		hold(t, t.Context(), c, "first").finish()
 		h := hold(t, t.Context(), c, "k")
 		Start(t, func() []error {
-			return loading.Each(h.ctx, 3, func(i int) error {
+			return loading.Each(h.ctx, 3, func(_ context.Context, i int) error {
 				time.Sleep(time.Duration(1+i) * time.Second)
 				return nil
 			})
@@ -112,11 +108,11 @@ func TestEach_KeepsExtraSlotsWhileTheyAreInUse(t *testing.T) {
 func TestEach_ReturnsAnErrorPerKey(t *testing.T) {
 	Run(t, func(t *testing.T, w *World) {
 		results := []error{nil, fmt.Errorf("row: %w", base.ErrNotFound), ErrInjected}
-		errs := loading.Each(t.Context(), 3, func(i int) error { return results[i] })
+		errs := loading.Each(t.Context(), 3, func(_ context.Context, i int) error { return results[i] })
 		Equal(t, "the errors", [3]error(errs), [3]error{nil, base.ErrNotFound, ErrInjected})
 
 		var calls atomic.Int32
-		errs = loading.Each(Canceled(t.Context()), 1, func(int) error {
+		errs = loading.Each(Canceled(t.Context()), 1, func(context.Context, int) error {
 			calls.Add(1)
 			return nil
 		})

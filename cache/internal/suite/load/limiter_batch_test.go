@@ -25,27 +25,18 @@ func startGetMany(ctx context.Context, i *Instance, keys []string) <-chan Answer
 	})
 }
 
-// loadOne makes the first call of a loader, which runs alone.
-func loadOne(t *testing.T, i *Instance, loads *gatedSource) {
-	one := i.StartGet(t.Context(), "one")
-	loads.releaseOne(t)
-	Receive(t, "the first load", one).Must(t, V1)
-	awaitLoads(t, i, 0, 0)
-}
-
 func TestMaxLoads_SingleTakesOneSlotPerKey(t *testing.T) {
 	for slots, most := range map[int]int{1: 1, 3: 3, 256: 16} {
 		t.Run(fmt.Sprint(slots), func(t *testing.T) {
 			w, loads := NewWorld(t), newGatedSource(t)
 			a := w.Instance(t, loads.bounded(slots))
-			loadOne(t, a, loads)
 			first := startGetMany(t.Context(), a, Bulk("first", 100))
-			loads.await(t, 1+most)
+			loads.await(t, most)
 			awaitLoads(t, a, most, 0)
 			for range 50 {
 				loads.releaseOne(t)
 			}
-			loads.await(t, 1+most+50)
+			loads.await(t, most+50)
 			if n := a.Client.Stats().LoadsRunning; n != most {
 				t.Errorf("%d loads run, want %d", n, most)
 			}
@@ -59,14 +50,13 @@ func TestMaxLoads_SingleTakesOneSlotPerKey(t *testing.T) {
 		t.Run(fmt.Sprint(slots, " and two batches"), func(t *testing.T) {
 			w, loads := NewWorld(t), newGatedSource(t)
 			a := w.Instance(t, loads.bounded(slots))
-			loadOne(t, a, loads)
 			first := startGetMany(t.Context(), a, Bulk("first", 100))
-			loads.await(t, 1+most)
+			loads.await(t, most)
 			second := startGetMany(t.Context(), a, Bulk("second", 100))
 			if slots < 16 {
 				awaitLoads(t, a, most, 1)
 			} else {
-				loads.await(t, 1+2*most)
+				loads.await(t, 2*most)
 			}
 			loads.open()
 			Receive(t, "the first batch", first).Must(t, V1)

@@ -78,12 +78,11 @@ func TestGetMany_CancellationDoesNotFailOtherCallers(t *testing.T) {
 				all, err := source.Load(ctx, []string{key})
 				return all[key], err
 			}), cache.Policy{TTL: time.Minute})
-			Must(rows.Get(t.Context(), keys[0])) // the first call runs alone
 			open := source.Hold(t)
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
-			batch := Start(func() (map[string]Record, error) { return rows.GetMany(ctx, keys[1:40]) })
-			Eventually(t, "16 calls are running", func() bool { return source.Calls() == 1+16 })
+			batch := Start(func() (map[string]Record, error) { return rows.GetMany(ctx, keys[:40]) })
+			Eventually(t, "16 calls are running", func() bool { return source.Calls() == 16 })
 			one := Start(func() (Record, error) { return rows.Get(t.Context(), keys[39]) })
 			batchJoined(t, rows, 1)
 			cancel()

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -463,50 +462,4 @@ func TestPrivate_ANewProcessDoesNotTakeOneKeyForAnother(t *testing.T) {
 			}
 		}
 	})
-}
-
-// No load had shown the key of the transaction, so the first batch used its connection concurrently.
-func TestPrivate_TheFirstBatchUsesATransactionInTurn(t *testing.T) {
-	const missing = 0
-	load := func(ctx context.Context, id int) (string, error) {
-		if seen := visible(ctx); id != missing {
-			return seen, nil
-		}
-		return "", cache.ErrNotFound
-	}
-	for name, test := range map[string]struct {
-		before func(*cache.Cache[int, string], *sync.WaitGroup)
-		viewer string
-		want   time.Duration // each query takes a millisecond
-	}{
-		"in a transaction":    {nil, "uncommitted", 4 * time.Millisecond},
-		"outside one":         {nil, "all", 2 * time.Millisecond},
-		"after a row":         {func(c *cache.Cache[int, string], _ *sync.WaitGroup) { _, _ = c.Get(seeing("all"), 9) }, "all", time.Millisecond},
-		"after a missing row": {func(c *cache.Cache[int, string], _ *sync.WaitGroup) { _, _ = c.Get(seeing("all"), missing) }, "uncommitted", 4 * time.Millisecond},
-		"queued behind the first loads": {func(c *cache.Cache[int, string], others *sync.WaitGroup) {
-			for id := range 4 {
-				others.Go(func() { _, _ = c.Get(seeing("all"), 10+id) })
-			}
-			synctest.Wait()
-		}, "uncommitted", 5 * time.Millisecond},
-	} {
-		for _, tracked := range []bool{false, true} {
-			synctest.Test(t, func(t *testing.T) {
-				client := cachetest.NewRedis(t).Open(cache.Config{MaxLoads: 4, Logger: slog.New(slog.DiscardHandler)})
-				c := MustNew(t, client, "rows", cache.Single(load), cache.Policy{TTL: time.Hour, TrackDependencies: tracked})
-				_, _ = c.GetCached(t.Context(), 1) // waits for the client to start
-				var others sync.WaitGroup
-				defer others.Wait()
-				if test.before != nil {
-					test.before(c, &others)
-				}
-				began := time.Now()
-				rows := Must(c.GetMany(seeing(test.viewer), []int{1, 2, 3, 4}))
-				got := slices.Compact(slices.Sorted(maps.Values(rows)))
-				if took := time.Since(began); !slices.Equal(got, []string{test.viewer}) || took != test.want {
-					t.Errorf("%s, tracked = %t: got %v after %v", name, tracked, rows, took)
-				}
-			})
-		}
-	}
 }
