@@ -6,6 +6,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"unicode"
 
 	"github.com/go-nearside/nearside/cache/internal/deepcopy"
 )
@@ -77,9 +78,9 @@ func (ignored ignoredFields) mayExplain(cached, loaded deepcopy.Source, fields [
 
 // endsPath reports whether a path ends with the words of an ignored field, as .AuthorSeenAt does.
 func (ignored ignoredFields) endsPath(path string) bool {
-	all := word.FindAllString(path, -1)
-	for i := range all {
-		if ignored.has(strings.Join(all[i:], "")) {
+	for i, r := range path {
+		mayBeginWord := !unicode.IsLower(r)
+		if mayBeginWord && ignored.has(path[i:]) {
 			return true
 		}
 	}

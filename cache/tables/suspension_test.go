@@ -229,9 +229,9 @@ func TestAudit_AnIgnoredColumnNeverStopsTheCaching(t *testing.T) {
 }
 
 func TestAudit_AnIgnoredColumnExcusesOnlyWholeWords(t *testing.T) {
-	type row struct{ Views, Reviews, AuthorViews int64 }
+	type row struct{ Views, Reviews, APIViews int64 }
 	expectMismatches(t, func(n int64) row { return row{Reviews: n} }, anyUser.Ignore("views"), true)
-	expectMismatches(t, func(n int64) row { return row{AuthorViews: n} }, anyUser.Ignore("views"), false)
+	expectMismatches(t, func(n int64) row { return row{APIViews: n} }, anyUser.Ignore("views"), false)
 }
 
 func TestAudit_AnotherOrderInAnAggregateNeverStopsTheCaching(t *testing.T) {
