@@ -41,7 +41,7 @@ type Keys struct {
 	// Warn is called for the first Use of each key with each cause.
 	Warn func(Use)
 
-	latest   atomic.Uint32 // the Set of the latest load that has found a row, including the declared keys
+	latest   atomic.Uint32 // the Set of the latest load that has found a row, including the declared keys; see also expect
 	learned  atomic.Bool   // a load has ended without a failure
 	mu       sync.Mutex    // serializes the changes of known, sets and numbers
 	known    atomic.Pointer[[]*knownKey]

@@ -1,6 +1,7 @@
 package lookups
 
 import (
+	"slices"
 	"sync"
 	"sync/atomic"
 )
@@ -109,6 +110,9 @@ func (ks *Keys) Judge(l *Log, outcome Outcome, coverageOf func(key, result any) 
 			inVain = append(inVain, k)
 		}
 		all = append(all, k)
+		if v.kind == transaction {
+			ks.expect(k)
+		}
 		if outcome != Failed {
 			k.noteSeen(v)
 		}
@@ -125,6 +129,14 @@ func (k *knownKey) noteSeen(v value) {
 	setOnce(&k.seen)
 	if v.kind == pool {
 		setOnce(&k.pool)
+	}
+}
+
+// expect adds the key of a transaction to Latest, however its load has ended. Sharing the transaction may be why that has failed.
+func (ks *Keys) expect(k *knownKey) {
+	keys := ks.members(ks.Latest()).keys
+	if !slices.Contains(keys, k) {
+		ks.latest.Store(uint32(ks.number(append(slices.Clip(keys), k))))
 	}
 }
 

@@ -193,6 +193,11 @@ var tablesMutants = []mutant{
 		test:  "TestRead_ATrackedCacheAnswersWhileItsReaderWrites", in: "./cache/tables",
 	},
 	{
+		name:  "context: a failed load does not show its transaction",
+		edits: []edit{{"cache/internal/lookups/log.go", "ks.expect(k)", ""}},
+		test:  "TestPrivate_ALoadThatTimesOutShowsTheKeyOfItsTransaction", in: "./cache/internal/suite/read",
+	},
+	{
 		name:  "tables: a key is trusted before its column is known",
 		edits: []edit{{"cache/tables/rule.go", " || r.awaitsCatalog()", ""}},
 		test:  "TestAllowStale_DependsOnTheWholeTableUntilTheColumnIsKnown", in: "./cache/tables",

@@ -144,3 +144,29 @@ func TestPrivate_TheWaitForATransactionEndsWithTheLoad(t *testing.T) {
 		}
 	})
 }
+
+// A call waits for its turn while it holds a lock that the call with the turn needs. No such load succeeded, so none showed the key.
+func TestPrivate_ALoadThatTimesOutShowsTheKeyOfItsTransaction(t *testing.T) {
+	inNewProcess(t, func(t *testing.T, open func(cache.Loader[int, string]) textRows) {
+		locked := make(chan struct{}, 1)
+		query := func(ctx context.Context) string {
+			locked <- struct{}{}
+			defer func() { <-locked }()
+			return visible(ctx)
+		}
+		c := open(cache.Single(func(ctx context.Context, _ int) (string, error) {
+			query(ctx)
+			return query(ctx), nil
+		}))
+		_, _ = c.GetMany(seeing("uncommitted"), []int{1, 2})
+		expectVisible(t, c, "uncommitted", 4)
+
+		expectVisible(t, c, "all", 4)
+		synctest.Wait()
+		loads := c.Stats().Loads
+		expectVisible(t, c, "all", 4)
+		if n := c.Stats().Loads - loads; n != 0 {
+			t.Errorf("%d loads for cached rows outside the transaction", n)
+		}
+	})
+}
