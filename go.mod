@@ -10,7 +10,6 @@ require (
 	github.com/cespare/xxhash/v2 v2.3.0
 	github.com/dgraph-io/ristretto/v2 v2.4.2
 	github.com/dunglas/httpsfv v1.1.2
-	github.com/huandu/go-clone v1.7.6
 	github.com/klauspost/compress v1.21.1
 	github.com/redis/go-redis/v9 v9.24.1
 	github.com/yuin/gopher-lua v1.1.2

@@ -8,7 +8,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/go-nearside/nearside/cache/internal/engine/auditing"
 	"github.com/go-nearside/nearside/internal/option"
 )
 
@@ -18,10 +17,10 @@ type Mismatch struct {
 	Key  string       `json:"key"` // in its encoded form; see Untyped
 	Kind MismatchKind `json:"kind"`
 	// Fields has up to 32 paths that differ, such as ".Items[].Price", including those that Hooks.Equal
-	// ignores. It is empty unless Kind is MismatchChanged or MismatchCodec, and with Policy.LocalOnly.
+	// ignores. It is empty unless Kind is MismatchChanged, and with Policy.LocalOnly.
 	Fields []string  `json:"fields,omitempty"`
 	At     time.Time `json:"at"` // when it was confirmed
-	// Invalidated is false with Policy.AuditReportOnly and for MismatchCodec.
+	// Invalidated is false with Policy.AuditReportOnly.
 	Invalidated bool `json:"invalidated"`
 }
 
@@ -33,7 +32,6 @@ const (
 	MismatchChanged  MismatchKind = "changed"  // the values differ
 	MismatchInserted MismatchKind = "inserted" // the cache has "not found", but the loader returns a row
 	MismatchDeleted  MismatchKind = "deleted"  // the cache has a value, but the loader finds no row
-	MismatchCodec    MismatchKind = "codec"    // the entry is current, but the codec has changed or dropped fields of the row
 )
 
 func (c *typedCache[K, V]) Mismatches() []Mismatch { return c.core.mismatches() }
@@ -86,7 +84,7 @@ func (c *core) auditFindings() (found []Finding) {
 	if c.Auditor.Delegate() != nil {
 		return nil
 	}
-	recent := slices.DeleteFunc(c.Auditor.Mismatches(), func(m auditing.Mismatch) bool { return m.Kind == auditing.MismatchCodec }) // findings reports those
+	recent := c.Auditor.Mismatches()
 	if len(recent) > 0 && time.Since(recent[0].At) < reportFailureFor {
 		m := recent[0]
 		what := fmt.Sprintf("had an entry that differs from its source: the row of key %q was %s", m.Key, m.Kind)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"reflect"
+	"slices"
 	"strings"
 	"time"
 	"unsafe"
@@ -18,6 +19,7 @@ import (
 	"github.com/go-nearside/nearside/cache/internal/local"
 	"github.com/go-nearside/nearside/internal/cachehook"
 	"github.com/go-nearside/nearside/internal/codec"
+	"github.com/go-nearside/nearside/internal/deepcopy"
 	"github.com/go-nearside/nearside/internal/hook"
 	"github.com/go-nearside/nearside/internal/option"
 )
@@ -34,6 +36,10 @@ func build[K comparable, V any](client *clientState, name string, loader Loader[
 	}
 
 	c := &typedCache[K, V]{clone: h.Clone}
+	if h.Clone == nil && !policy.LocalOnly {
+		c.copier = deepcopy.For[V]()
+		c.hasIdentity = codec.HasIdentity(reflect.TypeFor[V](), deepcopy.Immutable)
+	}
 	c.handle.impl = c
 	c.keyed.normalize = h.Normalize
 
@@ -68,6 +74,7 @@ func untypedValues[K comparable, V any](coder Codec[V], h Hooks[K, V]) base.Valu
 			row.Key = *key.(*K)
 			if from != nil {
 				row.Value = *local.ValueOf[K, V](from)
+				row.InheritDecoded(from)
 			}
 			return &row.Entry
 		},
@@ -77,6 +84,9 @@ func untypedValues[K comparable, V any](coder Codec[V], h Hooks[K, V]) base.Valu
 			*local.ValueOf[K, V](row), err = coder.Decode(payload)
 			return err
 		},
+	}
+	if h.Clone != nil {
+		values.Clone = func(row *base.Row) { *local.ValueOf[K, V](row) = h.Clone(*local.ValueOf[K, V](row)) }
 	}
 	if h.Version != nil {
 		values.Version = func(row *base.Row) uint64 { return h.Version(*local.ValueOf[K, V](row)) }
@@ -277,18 +287,26 @@ func (s *settings) storedValues(p Policy) (base.Values, error) {
 		values.Transient = append(values.Transient, strings.Clone(path))
 	}
 
-	values.ShapeName = frame.ShapeNameOf(values.Type)
-	switch {
-	case p.LocalOnly: // placeholders do not depend on the type of the values
+	if p.LocalOnly { // placeholders do not depend on the type of the values
 		values.ShapeName = "placeholder"
-	case s.defaultCodec:
-		values.KeepsNil = values.Type == reflect.TypeFor[[]byte]()
-	case s.codecErr != nil:
-		return values, s.codecErr
-	case s.codecName != "":
-		values.ShapeName += "/" + s.codecName
+		return values, nil
 	}
-	return values, nil
+
+	values.ShapeName = frame.ShapeNameOf(values.Type)
+	values.ShapeAlias = frame.AliasOf(values.Type)
+	values.CodecName = s.codecName
+	if s.codecName != "" {
+		values.ShapeName += "/" + s.codecName
+		values.ShapeAlias += "/" + s.codecName
+	}
+	isBytes := values.Type == reflect.TypeFor[[]byte]()
+	isRaw := isBytes || values.Type == reflect.TypeFor[string]()
+	values.KeepsNil = s.defaultCodec && isBytes
+	values.JSON = s.defaultCodec && !isRaw
+	if !isRaw {
+		values.Structure = codec.Structure(values.Type, s.codecName, slices.Sorted(slices.Values(values.Transient)))
+	}
+	return values, s.codecErr
 }
 
 // enginePolicy converts a policy whose defaults are filled in.

@@ -1,6 +1,7 @@
 package cache
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -39,7 +40,9 @@ func (c *typedCache[K, V]) Take(ctx context.Context, key K) (V, error) {
 	change := &writing.Change{Row: newRow(c.keyed.own(key), v)}
 	c.core.Swapper.Change(ctx, writing.Take, []*writing.Change{change})
 	if change.Applied {
-		v, _ = c.deliver(ctx, change.Row, nil)
+		var copyErr error
+		v, copyErr = c.valueOf(change.Row)
+		change.Err = cmp.Or(copyErr, change.Err)
 	} else if change.Err == nil {
 		return v, ErrNotCached
 	}

@@ -13,8 +13,8 @@
 // concurrent misses for a key share one load across all processes. Each caller keeps its own deadline,
 // and the load is canceled when no caller is left. If Redis fails, reads fall back to the loader.
 //
-// Cached values are shared between callers, so treat them as read-only or set [Hooks].Clone. Even the
-// first Get returns the value as decoded by the codec, so that a lost field is noticed immediately.
+// Every caller gets a private value that equals the loader's. One that the [Codec] would change is kept
+// only in the local tier.
 //
 // # Writes
 //

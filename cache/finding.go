@@ -42,9 +42,6 @@ const reportFailureFor = 10 * time.Minute
 // findings returns the problems that a cache's codec has with its values.
 func (c *core) findings() (found []Finding) {
 	warn := func(what, why, do string) { found = append(found, c.warning(what, why, do)) }
-	for _, path := range c.Entries.LostPaths() {
-		warn(fmt.Sprintf("loses %s of %v in its codec", path, c.Values.Type), "callers receive changed or incomplete values, and saving one can erase data", entry.LossRemedy)
-	}
 	if c.policy.Authoritative && c.client.Local() && c.Tiers.Local.Lost.Load() > 0 {
 		warn(fmt.Sprintf("is authoritative, but has evicted %d values", c.Tiers.Local.Lost.Load()), "they are lost", "raise Policy.LocalEntries and LocalBytes")
 	}
@@ -52,13 +49,31 @@ func (c *core) findings() (found []Finding) {
 		warn("is authoritative, but has values of another type, codec or Policy.Schema", "reads cannot return them",
 			"restore the previous settings, or give the new type a cache with another name")
 	}
-	const why, do = "every read of such a value calls the loader", "set Hooks.Codec to a codec that supports the type, such as proto.Marshal for protobuf, or set Policy.LocalOnly"
-	if c.unsupported != "" {
-		warn(fmt.Sprintf("cannot store %s of %v as JSON", c.unsupported, c.Values.Type), why, do)
-	} else if f := c.Entries.LastFailure(); f != nil && time.Since(f.At) < reportFailureFor {
-		warn(fmt.Sprintf("cannot store a value of type %v: %v", c.Values.Type, f.Err), why, do)
+	return append(found, c.codecFindings()...)
+}
+
+// codecFindings returns at most one finding for the values that the codec does not preserve.
+func (c *core) codecFindings() []Finding {
+	defect := c.Entries.LatestDefect()
+	why := "such values stay in the local tier, so each process loads them after every Policy.LocalTTL"
+	do := entry.CodecRemedy
+	switch {
+	case defect.Refused && c.Kind.OnlyCopies:
+		why = "writes of such values fail with ErrCodec, and reads do not cache them"
+	case defect.Refused:
+		why = "every read of such a value calls the loader"
+		do = "set Hooks.Clone, or " + do
 	}
-	return found
+
+	// A value that stays in the local tier is encoded again only when it is reloaded.
+	recent := time.Since(defect.At) < reportFailureFor+max(0, c.policy.LocalTTL)
+	switch {
+	case c.unsupported != "":
+		return []Finding{c.warning(fmt.Sprintf("cannot store %s of %v as JSON", c.unsupported, c.Values.Type), why, do)}
+	case recent:
+		return []Finding{c.warning(fmt.Sprintf("cannot store a value of type %v: %v", c.Values.Type, defect.Cause), why, do)}
+	}
+	return nil
 }
 
 // contextFindings returns what the contexts of callers have or lack that keeps their calls from being cached.

@@ -13,14 +13,11 @@ import (
 //	Decode(data []byte) (V, error)          // must not retain data
 //
 // The default codec stores []byte and string unchanged (a nil []byte stays nil) and everything else as
-// JSON. Unlike encoding/json, it decodes numbers in interfaces as json.Number and rejects invalid
-// UTF-8. JSON omits unexported fields and those tagged "-". A time.Time loses its monotonic reading
-// and zone name, and its offset is truncated to minutes, which shifts the instant if the offset has
-// seconds. A struct that embeds time.Time encodes as only that time, so use a named field.
+// JSON. It also preserves the location of a time, and a float64 in an interface.
 //
-// With any codec, each field that loses data in a round trip is logged once and reported by
-// [Client.Check] and by audits. That includes a rounded number, and a time whose offset has changed, as
-// msgpack's do. If the loss is intended, tag the field `nearside:"transient"` or set [Hooks].Transient.
+// With any codec, each value is compared with its decoded copy. A loaded value that differs, as one with an unexported field or
+// one tagged `json:"-"` does, is kept only in the local tier and reported by [Client.Check]. In a cache without a loader, a write
+// that would lose data returns [ErrCodec]. If the loss is intended, tag the field `nearside:"transient"` or set [Hooks].Transient.
 //
 // A codec's error or panic may quote a value, so errors and logs show only its type. errors.Is and errors.As
 // still find the cause, and the error that hides it has the method Cause() error.
@@ -37,6 +34,10 @@ type Codec[V any] = codec.Codec[V]
 func NewCodec[V, M any](name string, marshal func(M) ([]byte, error), unmarshal func([]byte, M) error) Codec[V] {
 	return codec.NewNamed[V](name, marshal, unmarshal)
 }
+
+// Share returns its argument. As [Hooks].Clone, it declares that callers share the slices, maps and pointers of a cached value, and never
+// modify them. That saves a copy on each read.
+func Share[V any](v V) V { return v }
 
 // Hooks customizes the handling of keys and values. A nil field selects the default.
 type Hooks[K comparable, V any] struct {
@@ -57,7 +58,9 @@ type Hooks[K comparable, V any] struct {
 	// any entry. With Policy.LocalOnly and Redis, Set and Update replace any version. Default: none.
 	Version func(V) uint64
 
-	// Clone makes a private copy for each caller. Default: none, values are shared and read-only.
+	// Clone makes the copy of a value that each caller gets. Set it to [Share] if callers never modify values. Default: a deep
+	// copy, or none with Policy.LocalOnly. A type that has locks or internal state, such as a protobuf message, is copied by its
+	// codec, which is slower.
 	Clone func(V) V
 
 	// TTLFor returns the TTL for a value, capped at Policy.TTL and shortened by Policy.Jitter. StaleTTL and
@@ -89,7 +92,7 @@ type Hooks[K comparable, V any] struct {
 	// load that finds other ones in its caller's context, or none, is not cached. Default: the context has no values.
 	BackgroundContext func(ctx context.Context, key K) context.Context
 
-	// Transient lists the paths whose loss in the codec is intended, as they are logged: ".Spec.Limit" or
+	// Transient lists the paths that the codec may drop or change, as they are logged: ".Spec.Limit" or
 	// ".Rows[].Name". Each covers everything below it. Use it for types whose fields you cannot tag.
 	// Default: none.
 	Transient []string
@@ -104,11 +107,8 @@ type Hooks[K comparable, V any] struct {
 	// values have volatile fields, such as a view counter, or lists in no fixed order. It gets private copies
 	// that it may modify, except with Policy.LocalOnly. In shadow mode, the caller waits for it.
 	//
-	// Both copies have passed through the codec. What that loses is a [MismatchCodec] regardless of Equal,
-	// unless it is transient.
-	//
 	// Default: all fields are compared. A type with its own encoding, such as time.Time, compares its unexported
-	// fields with its Equal or Cmp method. Two times also need the same offset from UTC.
+	// fields with its Equal or Cmp method. Two times also need the same location.
 	Equal func(cached, loaded V) bool
 
 	// Normalize maps every spelling of a key to one, such as strings.ToLower. Set it if the source finds a row

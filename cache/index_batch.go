@@ -18,11 +18,16 @@ func (x *typedIndex[S, K, V]) GetMany(ctx context.Context, keys []S) (map[S]V, e
 	values := make(map[S]V, len(keys))
 	var failed map[S]error
 	for i, key := range keys {
-		if a := answers[normalized[i]]; a == nil { // it is not equal to itself
+		switch a := answers[normalized[i]]; {
+		case a == nil: // it is not equal to itself
 			failed = withError(failed, key, ErrBadKey)
-		} else if a.Err == nil {
-			values[key], _ = x.rows.deliver(ctx, a.Row, nil)
-		} else if a.Err != ErrNotFound {
+		case a.Err == nil:
+			v, err := x.rows.valueOf(a.Row)
+			if err == nil {
+				values[key] = v
+			}
+			failed = withError(failed, key, err)
+		case a.Err != ErrNotFound:
 			failed = withError(failed, key, a.Err)
 		}
 	}

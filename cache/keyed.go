@@ -1,6 +1,7 @@
 package cache
 
 import (
+	"cmp"
 	"context"
 	"math/bits"
 	"slices"
@@ -95,25 +96,29 @@ func isFailure(err error, loader loading.Loader) bool {
 }
 
 // readMany reads keys, and calls found for each distinct one that has a value.
-func (k *keyed[K]) readMany(ctx context.Context, keys []K, loader loading.Loader, found func(K, *base.Row)) error {
+func (k *keyed[K]) readMany(ctx context.Context, keys []K, loader loading.Loader, found func(K, *base.Row) error) error {
 	keys, passed := k.normalAll(keys)
 	if passed != nil {
 		foundAs := found
-		found = func(key K, row *base.Row) {
+		found = func(key K, row *base.Row) (err error) {
 			for _, spelling := range passed[key] {
-				foundAs(spelling, row)
+				err = cmp.Or(err, foundAs(spelling, row))
 			}
+			return err
 		}
 	}
 	var failed map[K]error
 	hit := func(key K, row *base.Row) {
-		if !row.Negative {
-			found(key, row)
+		if row.Negative {
+			return
+		}
+		if err := found(key, row); err != nil {
+			failed = withError(failed, key, err)
 		}
 	}
 	k.readEach(ctx, keys, loader, hit, func(key K, a reading.Answer) {
 		if a.Err == nil {
-			found(key, a.Row)
+			hit(key, a.Row)
 		} else if isFailure(a.Err, loader) {
 			failed = withError(failed, key, a.Err)
 		}

@@ -13,7 +13,6 @@ import (
 
 	"github.com/go-nearside/nearside/cache/internal/engine/auditing"
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
-	"github.com/go-nearside/nearside/cache/internal/engine/entry"
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
@@ -43,9 +42,6 @@ func (c *core) verify(ctx context.Context, grace time.Duration) (compared int, p
 	compared, wrong := c.Auditor.VerifyAll(ctx, stored, grace)
 	for _, w := range wrong {
 		report("%s", describeWrong(w))
-	}
-	for _, path := range c.Entries.LostPaths() {
-		report("loses %s of %v in its codec: %s", path, c.Values.Type, entry.LossRemedy)
 	}
 	slices.Sort(problems)
 	return compared, problems

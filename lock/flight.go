@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/go-nearside/nearside/internal/codec"
+	"github.com/go-nearside/nearside/internal/deepcopy"
 	"github.com/go-nearside/nearside/internal/detach"
 	"github.com/go-nearside/nearside/internal/guard"
 	"github.com/go-nearside/nearside/internal/option"
@@ -22,20 +23,21 @@ import (
 type Flight[T any] struct {
 	locker *Locker
 	codec  codec.Codec[T]
-	losses codec.Losses[T]
-	warned sync.Once // warns about a result that cannot be encoded
+	copier *deepcopy.Values[T] // nil if an assignment copies a result
+	warned sync.Once           // warns about a result that JSON does not preserve
 
 	mu    sync.Mutex
 	calls map[string]*flightCall[T] // guarded by mu
 }
 
 // NewFlight returns a Flight that uses a Locker from [New]. All processes must use the same type T.
-// []byte and string results are sent unchanged, and others as JSON.
+// []byte and string results are sent unchanged, and others as JSON. If that would change a result, each
+// process runs the function instead. Tag a field `nearside:"transient"` if other processes do not need it.
 func NewFlight[T any](locker *Locker) (*Flight[T], error) {
 	if locker == nil || len(locker.nodes) != 1 {
 		return nil, fmt.Errorf("lock: %w", option.Refuse("the locker of a flight", "nil or a Redlock", "must be a locker returned by lock.New"))
 	}
-	return &Flight[T]{locker: locker, codec: codec.Default[T](), calls: map[string]*flightCall[T]{}}, nil
+	return &Flight[T]{locker: locker, codec: codec.Default[T](), copier: deepcopy.For[T](), calls: map[string]*flightCall[T]{}}, nil
 }
 
 // PanicError reports that a function panicked or called runtime.Goexit. Waiting callers in the same
@@ -58,6 +60,8 @@ type flightCall[T any] struct {
 // only the callers in the executing process; another process then runs the function again. While Redis
 // is unavailable, each process runs it once.
 //
+// Each caller gets its own copy of the result, unless that has locks, functions or channels and JSON does not preserve it.
+//
 // The context passed to run has the first caller's values and is canceled when all local callers have
 // returned.
 func (f *Flight[T]) Do(ctx context.Context, name string, run func(context.Context) (T, error)) (T, error) {
@@ -79,7 +83,7 @@ func (f *Flight[T]) Do(ctx context.Context, name string, run func(context.Contex
 		if c.err != nil {
 			return zero, opError("flight", name, c.err)
 		}
-		return c.value, nil
+		return f.copyOf(c.value), nil
 	case <-ctx.Done():
 		f.leave(p.lock, c)
 		return zero, opError("flight", name, ctx.Err())
@@ -198,21 +202,24 @@ func (f *Flight[T]) lead(ctx context.Context, lease *Lease, waitedFor uint64, ru
 	if err != nil {
 		return v, err
 	}
-	data, err := f.encode(v)
+	data, _, err := f.roundTrip(v)
 	if _, panicked := errors.AsType[*PanicError](err); panicked {
 		return v, err
 	}
-	if err == nil {
-		lease.releaseArgs.result = fmt.Sprintf("%d %s", lease.fence, data)
-		lease.releaseArgs.keep = keepResult
+	if err != nil {
+		f.warned.Do(func() {
+			f.locker.options.Logger.Warn("nearside: flight result cannot be shared as JSON; each process runs the function; if the change of a field is "+
+				"intended, tag it `nearside:\"transient\"`", "type", reflect.TypeFor[T](), "error", err)
+		})
+		return v, nil
 	}
+	lease.releaseArgs.result = fmt.Sprintf("%d %s", lease.fence, data)
+	lease.releaseArgs.keep = keepResult
 	return v, nil
 }
 
-// encode encodes a result for other processes, and logs once if they cannot get all of it.
-func (f *Flight[T]) encode(v T) (data []byte, err error) {
-	log := f.locker.options.Logger
-	var decoded T
+// roundTrip returns the encoding of a result and its decoded copy. It fails unless that equals the result.
+func (f *Flight[T]) roundTrip(v T) (data []byte, decoded T, err error) {
 	err = codec.Call(func() (err error) {
 		data, err = f.codec.Append(nil, v)
 		if err == nil {
@@ -221,15 +228,27 @@ func (f *Flight[T]) encode(v T) (data []byte, err error) {
 		return err
 	})
 	if err != nil {
-		f.warned.Do(func() {
-			log.Warn("nearside: flight result cannot be shared as JSON; each process runs the function", "type", reflect.TypeFor[T](), "error", err)
-		})
-		return nil, err
+		return nil, decoded, err
 	}
-	for _, path := range f.losses.Compare(v, decoded) {
-		log.Warn("nearside: JSON loses part of a flight result; other processes receive it incomplete", "type", reflect.TypeFor[T](), "lost", path)
+	if changes := codec.Compare(reflect.ValueOf(&v).Elem(), reflect.ValueOf(&decoded).Elem(), nil); len(changes.All) > 0 {
+		return nil, decoded, fmt.Errorf("JSON changes %s", strings.Join(changes.All, ", "))
 	}
-	return data, nil
+	return data, decoded, nil
+}
+
+// copyOf returns a result for one caller. If it cannot be copied, the callers share it, because the function must not run again.
+func (f *Flight[T]) copyOf(v T) T {
+	if f.copier == nil {
+		return v
+	}
+	copied, err := f.copier.Copy(&v)
+	if err != nil {
+		_, copied, err = f.roundTrip(v)
+	}
+	if err != nil {
+		return v
+	}
+	return copied
 }
 
 // resultOf reads the result stored by the holder of fence or a later holder.

@@ -51,7 +51,7 @@ func TestFlight_LogsLostFields(t *testing.T) {
 		_, err := flight.Do(t.Context(), "user", func(context.Context) (user, error) { return user{"secret"}, nil })
 		is(t, err, nil)
 	}
-	if log.Count("lost=.Hash") != 1 {
+	if log.Count("JSON changes .Hash") != 1 {
 		t.Errorf("want one warning, got %q", &log)
 	}
 }

@@ -97,21 +97,14 @@ func TestVerify_WaitsForAnInvalidationOnItsWay(t *testing.T) {
 	})
 }
 
-func TestVerify_ReportsALossyCodecAndAFailingLoader(t *testing.T) {
+func TestVerify_ReportsAFailingLoader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		type session struct{ user int }
 		client := cachetest.NewRedis(t).Open(cache.Config{})
-		sessions, _ := cache.New[int, session](client, "sessions", nil, cache.Policy{TTL: time.Hour})
-		if err := sessions.Set(t.Context(), 1, session{user: 7}); err != nil {
-			t.Fatal(err)
-		}
 		_, rows := newProducts(t, client, cache.Policy{TTL: time.Hour})
 		rows.Fail(errors.New("no database"))
 		_, problems := verify(t, client)
-		for _, want := range []string{`"sessions" loses .user of`, "cannot reload the key 3: no database"} {
-			if !strings.Contains(problems, want) {
-				t.Errorf("got\n%swant %s", problems, want)
-			}
+		if want := "cannot reload the key 3: no database"; !strings.Contains(problems, want) {
+			t.Errorf("got\n%swant %s", problems, want)
 		}
 		if _, problems := verify(t, nil); problems == "" {
 			t.Error("a nil client has passed")

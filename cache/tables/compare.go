@@ -8,14 +8,14 @@ import (
 	"time"
 	"unsafe"
 
-	"github.com/go-nearside/nearside/cache/internal/deepcopy"
 	"github.com/go-nearside/nearside/internal/codec"
+	"github.com/go-nearside/nearside/internal/deepcopy"
 )
 
 // differences returns the paths at which two entries differ, except in the ignored fields and in the keys of maps
 // that are named like those.
 func (ignored ignoredFields) differences(a, b deepcopy.Source) []string {
-	return codec.DiffExcept(reflect.ValueOf(&a.Value).Elem(), reflect.ValueOf(&b.Value).Elem(), ignored.has, skippedInEither(a, b))
+	return codec.Diff(reflect.ValueOf(&a.Value).Elem(), reflect.ValueOf(&b.Value).Elem(), ignored.has, skippedInEither(a, b))
 }
 
 func skippedInEither(a, b deepcopy.Source) func(reflect.Value) bool {
@@ -193,7 +193,7 @@ func (h *valueHash) ofReference(v reflect.Value) (sum uint64) {
 		h.parts = append(h.parts, v)
 		return 0
 	}
-	if h.open[r] || len(h.open) > deepcopy.MaxDepth {
+	if h.open[r] || len(h.open) > codec.MaxDepth {
 		h.cyclic = true
 		return 0
 	}

@@ -4,7 +4,8 @@ import (
 	"runtime/debug"
 	"testing"
 
-	"github.com/go-nearside/nearside/cache/internal/deepcopy"
+	"github.com/go-nearside/nearside/internal/codec"
+	"github.com/go-nearside/nearside/internal/deepcopy"
 )
 
 type node struct {
@@ -29,11 +30,11 @@ func TestEqualInAnyOrder_CountsEqualPartsOfAValueWithACycle(t *testing.T) {
 	}
 }
 
-// A chain can exceed deepcopy.MaxDepth if a field that is not hashed lists its nodes.
+// A chain can exceed codec.MaxDepth if a field that is not hashed lists its nodes.
 func TestEqualInAnyOrder_BoundsItsStack(t *testing.T) {
 	build := func(last int) deepcopy.Source {
 		n := &node{Value: last}
-		for range 5 * deepcopy.MaxDepth {
+		for range 5 * codec.MaxDepth {
 			n = &node{Next: n}
 		}
 		return deepcopy.Source{Value: n}

@@ -6,9 +6,9 @@ import (
 	"reflect"
 
 	"github.com/go-nearside/nearside/cache"
-	"github.com/go-nearside/nearside/cache/internal/deepcopy"
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
 	"github.com/go-nearside/nearside/cache/internal/local"
+	"github.com/go-nearside/nearside/internal/deepcopy"
 	"github.com/go-nearside/nearside/internal/guard"
 )
 
@@ -48,10 +48,15 @@ func (f *function) refusePanic() {
 		"handle nil pointers in the functions of Result and Each, and let that of Copy return the type that it gets")
 }
 
-// resultsOf returns a copy of an entry as the function would, or nil if a Copy panics.
+// resultsOf returns a copy of an entry as the function would, or nil if that fails.
 func (f *function) resultsOf(entry deepcopy.Source) (out []reflect.Value) {
 	guard.Run(func() error {
-		out = f.returning(f.copier.Copy(entry), nil)
+		copied, err := f.copier.Copy(entry)
+		if err != nil { // a decoder has created a part that the result lacked
+			f.refuse(fmt.Sprint("it cannot be copied: ", err), copyRemedy)
+			return nil
+		}
+		out = f.returning(copied, nil)
 		return nil
 	}, func(err error) {
 		if err != nil {

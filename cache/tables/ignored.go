@@ -8,7 +8,7 @@ import (
 	"strings"
 	"unicode"
 
-	"github.com/go-nearside/nearside/cache/internal/deepcopy"
+	"github.com/go-nearside/nearside/internal/deepcopy"
 )
 
 // ignoredFields holds the folded names of the fields of a result that may be stale, because they hold an ignored column.

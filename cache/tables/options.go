@@ -7,7 +7,7 @@ import (
 	"unsafe"
 
 	"github.com/go-nearside/nearside/cache"
-	"github.com/go-nearside/nearside/cache/internal/deepcopy"
+	"github.com/go-nearside/nearside/internal/deepcopy"
 )
 
 // Option is an argument of [Wrap]: a [Dependency], or the result of [TTL], [Shared], [AllowStale], [AuditRate], [CacheKey] or [Copy].

@@ -69,15 +69,15 @@ func TestShared_NeverServesWhatJSONChanges(t *testing.T) {
 	survives(t, map[string][]sql.NullTime{"a": {{Time: time.Unix(1, 0).UTC(), Valid: true}}, "b": {}, "c": nil}, "")
 	survives(t, []int(nil), "")
 	survives(t, rounded{"1.5"}, "")
-	survives(t, rounded{"1.50"}, "JSON changes .text")
+	survives(t, rounded{"1.50"}, "JSON changes the whole value")
 	survives(t, struct{ hash string }{"x"}, "JSON changes .hash")
 	survives(t, struct{ At time.Time }{time.Unix(1, 0).In(time.FixedZone("Somewhere", 3600))}, "JSON changes .At")
 	survives(t, struct{ Raw json.RawMessage }{}, "JSON changes .Raw")
 	survives(t, []any{int64(1)}, "JSON changes []")
-	survives(t, "\xff", "JSON changes it")
+	survives(t, "\xff", "JSON changes the whole value")
 	survives(t, struct {
 		List []int `json:",omitempty"`
-	}{[]int{}}, "JSON changes .List")
+	}{[]int{}}, "")
 }
 
 // The entry of the old release would decode without an error, but lack the new field.

@@ -8,7 +8,7 @@ import (
 	"slices"
 
 	"github.com/go-nearside/nearside/cache/internal/byvalue"
-	"github.com/go-nearside/nearside/cache/internal/deepcopy"
+	"github.com/go-nearside/nearside/internal/deepcopy"
 	"github.com/go-nearside/nearside/internal/errlist"
 	"github.com/go-nearside/nearside/internal/option"
 )

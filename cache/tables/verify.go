@@ -5,8 +5,8 @@ import (
 	"reflect"
 
 	"github.com/go-nearside/nearside/cache"
-	"github.com/go-nearside/nearside/cache/internal/deepcopy"
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
+	"github.com/go-nearside/nearside/internal/deepcopy"
 )
 
 // This file has what cachetest.Verify needs to repeat the calls of a function without their callers.

@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/go-nearside/nearside/cache"
-	"github.com/go-nearside/nearside/cache/internal/deepcopy"
 	"github.com/go-nearside/nearside/cache/internal/engine"
 	"github.com/go-nearside/nearside/cache/internal/wrapped"
+	"github.com/go-nearside/nearside/internal/deepcopy"
 	"github.com/go-nearside/nearside/internal/hook"
 	"github.com/go-nearside/nearside/internal/option"
 )
@@ -136,7 +136,7 @@ func (s *Set) shareRulesLocked(rules []*rule) {
 }
 
 func (f *function) openCache() (err error) {
-	hooks := cache.Hooks[call, deepcopy.Source]{Tags: f.tagsOfEntry, Equal: f.equalEntries}
+	hooks := cache.Hooks[call, deepcopy.Source]{Tags: f.tagsOfEntry, Equal: f.equalEntries, Clone: cache.Share[deepcopy.Source]} // resultsOf makes the copies
 	var shape string
 	if f.shared {
 		hooks.Codec, shape, err = f.sharedFormat()

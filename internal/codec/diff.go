@@ -1,109 +1,217 @@
 package codec
 
 import (
+	"bytes"
+	"cmp"
 	"reflect"
+	"slices"
 	"strings"
+
+	"github.com/go-nearside/nearside/internal/guard"
 )
 
-// Diff returns the paths, such as ".Rows[].Name", at which two decoded values of one type differ. The paths contain no
-// data, not even map keys. Nil and empty collections are equal, and times need the same instant and offset.
-// Parts beyond maxDiffDepth are not compared. It panics if an Equal or Cmp method does.
-func Diff(a, b reflect.Value) []string { return DiffExcept(a, b, nil, nil) }
+// Two values are equal if reflect.DeepEqual says so, with these exceptions:
+//
+//   - Transient fields, locks and the bookkeeping of protobuf messages are not compared, and functions and channels only with nil.
+//   - A type with its own encoding compares its unexported fields with its Equal or Cmp method. Its exported fields still count,
+//     because that method may compare identities or order.
+//   - Times need the same instant and the same rules of their location; see sameTime.
+//   - Under omitempty, an empty slice or map equals nil.
+//   - NaN equals NaN.
+//
+// A path, such as ".Rows[].Name", contains no data, not even map keys.
 
-// DiffExcept is like Diff, but skips the fields and the string keys of maps whose names skips accepts, and the parts of
-// either value that skipsPart accepts. Both may be nil.
-func DiffExcept(a, b reflect.Value, skips func(name string) bool, skipsPart func(reflect.Value) bool) []string {
-	d := differ{visited: map[visit]bool{}, skips: skips, skipsPart: skipsPart}
-	d.diff(a, b, nil)
-	return d.found.lost
+// WholeValue stands for the empty path.
+const WholeValue = "the whole value"
+
+const (
+	// MaxPaths limits the paths of a comparison.
+	MaxPaths = 32
+	// maxDiffDepth is the length of the longest path, far below that at which the stack would overflow.
+	maxDiffDepth = 5 * MaxDepth
+	// maxKeyDepth ends the comparison of a key that points to its own map.
+	maxKeyDepth = 2
+)
+
+// Changes are the paths at which a round trip has changed a value.
+type Changes struct {
+	All  []string
+	Lost []string // those that lose data; see loss.go
+}
+
+// Compare compares a value with its decoded copy, except at the transient paths and below. If a method panics, the whole value
+// counts as changed.
+func Compare(before, after reflect.Value, transient []string) Changes {
+	d := differ{transient: transient, private: true}
+	guard.Run(func() error {
+		d.diff(before, after, position{path: make([]string, 0, 8)})
+		return nil
+	}, func(panicked error) {
+		if panicked != nil {
+			d.report(nil, false)
+		}
+	})
+	return d.found
+}
+
+// Diff returns the paths at which two values of one type differ. It skips the fields and the string keys of maps whose names skips
+// accepts, the parts of either value that skipsPart accepts, and atomic values. Both functions may be nil. It panics if a method does.
+func Diff(a, b reflect.Value, skips func(name string) bool, skipsPart func(reflect.Value) bool) []string {
+	d := differ{skips: skips, skipsPart: skipsPart}
+	d.diff(a, b, position{})
+	return d.found.All
 }
 
 type differ struct {
-	found     comparison
+	transient []string
 	skips     func(name string) bool   // or nil
 	skipsPart func(reflect.Value) bool // or nil
-	visited   map[visit]bool           // a decoder can create cycles, such as pointers to parents
-	depth     int                      // of the map keys that are being compared
+	private   bool                     // no other goroutine uses the values
+
+	visited  map[[2]reference]bool // a decoder can create cycles, such as pointers to parents
+	keyDepth int                   // of the map keys that are being compared
+
+	found   Changes
+	reports int // including repeated and transient paths
 }
 
-// maxDiffDepth is the length of the longest path, far below that at which the stack would overflow.
-const maxDiffDepth = 50_000
+// position describes where two parts are.
+type position struct {
+	path       []string
+	normalized bool // see isLoss
+}
 
-// maxKeyDepth ends the comparison of a key that points to its own map.
-const maxKeyDepth = 2
+func (p position) below(step string) position {
+	p.path = append(p.path, step)
+	return p
+}
 
-type visit struct {
-	a, b   uintptr
-	length int
-	of     reflect.Type
+func (d *differ) report(path []string, lost bool) {
+	d.reports++
+	text := cmp.Or(strings.Join(path, ""), WholeValue)
+	if covers(d.transient, text) {
+		return
+	}
+	d.found.All = AddPath(d.found.All, text)
+	if lost {
+		d.found.Lost = AddPath(d.found.Lost, text)
+	}
+}
+
+// AddPath appends a path, unless it is there or there are MaxPaths.
+func AddPath(paths []string, path string) []string {
+	if len(paths) == MaxPaths || slices.Contains(paths, path) {
+		return paths
+	}
+	return append(paths, path)
+}
+
+// covers reports whether a path is one of some others, or is below it.
+func covers(prefixes []string, path string) bool {
+	return slices.ContainsFunc(prefixes, func(prefix string) bool {
+		rest, ok := strings.CutPrefix(path, prefix)
+		endsAtField := rest == "" || rest[0] == '.' || rest[0] == '['
+		return ok && endsAtField
+	})
+}
+
+// inner returns a differ whose results are kept apart.
+func (d *differ) inner() *differ {
+	return &differ{skips: d.skips, skipsPart: d.skipsPart, private: d.private, visited: d.visits(), keyDepth: d.keyDepth}
+}
+
+func (d *differ) visits() map[[2]reference]bool {
+	if d.visited == nil {
+		d.visited = map[[2]reference]bool{}
+	}
+	return d.visited
 }
 
 // enter reports whether two pointers, maps or slices have yet to be compared.
-func (d *differ) enter(a, b reflect.Value, length int) bool {
-	v := visit{a.Pointer(), b.Pointer(), length, a.Type()}
-	seen := d.visited[v]
-	d.visited[v] = true
-	return !seen && v.a != v.b
+func (d *differ) enter(a, b reflect.Value) bool {
+	if a.UnsafePointer() == b.UnsafePointer() {
+		return false
+	}
+	if isScalar(a.Type().Elem().Kind()) && a.Kind() != reflect.Map { // it cannot be part of a cycle
+		return true
+	}
+	pair := [2]reference{referenceTo(a), referenceTo(b)}
+	seen := d.visits()[pair]
+	d.visited[pair] = true
+	return !seen
 }
 
-func (d *differ) diff(a, b reflect.Value, path []string) {
-	skipped := d.skipsPart != nil && (d.skipsPart(a) || d.skipsPart(b))
-	if skipped || len(path) > maxDiffDepth {
+func (d *differ) diff(a, b reflect.Value, at position) {
+	if d.skipsPart != nil && (d.skipsPart(a) || d.skipsPart(b)) {
 		return
 	}
-	same := true
+	var same bool
+	switch kind := a.Kind(); {
+	case len(at.path) > maxDiffDepth:
+		same = !d.private
+	case kind == reflect.Struct:
+		d.diffStruct(a, b, at)
+		return
+	case kind == reflect.Array:
+		same = d.diffList(a, b, at)
+	case isScalar(kind):
+		same = sameScalar(a, b)
+	case a.IsNil() || b.IsNil():
+		same = a.IsNil() == b.IsNil()
+	case kind == reflect.Slice:
+		same = d.diffList(a, b, at)
+	case kind == reflect.Map:
+		same = d.diffMap(a, b, at)
+	default:
+		same = d.diffElem(a, b, at)
+	}
+	if same {
+		return
+	}
+	equal := describe(a.Type()).equal // as net.IP has
+	if equal == nil || !equal(a, b) {
+		d.report(at.path, isLoss(a, b, at.normalized))
+	}
+}
+
+func sameScalar(a, b reflect.Value) bool {
 	switch a.Kind() {
 	case reflect.Func, reflect.Chan, reflect.UnsafePointer:
-	case reflect.Struct:
-		d.diffStruct(a, b, path)
-	case reflect.Pointer, reflect.Interface:
-		same = d.diffElem(a, b, path)
-	case reflect.Slice, reflect.Array:
-		same = d.diffList(a, b, path)
-	case reflect.Map:
-		same = d.diffMap(a, b, path)
-	default:
-		same = a.Equal(b) || !a.Equal(a) && !b.Equal(b) // NaN equals nothing
+		return a.IsNil() == b.IsNil()
 	}
-	if !same {
-		d.found.report(path)
-	}
+	return a.Equal(b) || !a.Equal(a) && !b.Equal(b) // NaN equals nothing
 }
 
 // diffElem compares what two pointers or interfaces refer to. It reports false if they differ themselves.
-func (d *differ) diffElem(a, b reflect.Value, path []string) (same bool) {
-	if a.IsNil() || b.IsNil() {
-		return a.IsNil() == b.IsNil()
-	}
+func (d *differ) diffElem(a, b reflect.Value, at position) (same bool) {
 	if a.Elem().Type() != b.Elem().Type() {
 		return false
 	}
-	if a.Kind() == reflect.Interface || d.enter(a, b, 0) {
-		d.diff(a.Elem(), b.Elem(), path)
+	if a.Kind() == reflect.Interface || d.enter(a, b) {
+		d.diff(a.Elem(), b.Elem(), at.below(""))
 	}
 	return true
 }
 
 // diffList is diffElem for two slices or arrays.
-func (d *differ) diffList(a, b reflect.Value, path []string) (same bool) {
-	if a.Type().Elem().Kind() == reflect.Uint8 {
-		return equalBytes(a, b)
+func (d *differ) diffList(a, b reflect.Value, at position) (same bool) {
+	if isBytes(a.Type()) {
+		return bytes.Equal(bytesOf(a), bytesOf(b))
 	}
 	if a.Len() != b.Len() {
 		return false
 	}
-	if a.Kind() == reflect.Array || d.enter(a, b, a.Len()) {
+	if a.Kind() == reflect.Array || d.enter(a, b) {
 		for i := range a.Len() {
-			d.diff(a.Index(i), b.Index(i), append(path, "[]"))
+			d.diff(a.Index(i), b.Index(i), at.below("[]"))
 		}
 	}
 	return true
 }
 
 // diffMap is diffElem for two maps.
-func (d *differ) diffMap(a, b reflect.Value, path []string) (same bool) {
-	first := d.enter(a, b, 0)
-	if !first {
+func (d *differ) diffMap(a, b reflect.Value, at position) (same bool) {
+	if !d.enter(a, b) {
 		return true
 	}
 	if d.countKeys(a) != d.countKeys(b) {
@@ -113,11 +221,11 @@ func (d *differ) diffMap(a, b reflect.Value, path []string) (same bool) {
 		if d.skipsKey(key) {
 			continue
 		}
-		other := d.lookUp(b, key)
+		other := d.lookUp(b, key, at)
 		if !other.IsValid() {
 			return false
 		}
-		d.diff(value, other, append(path, "[]"))
+		d.diff(value, other, at.below("[]"))
 	}
 	return true
 }
@@ -139,45 +247,81 @@ func (d *differ) countKeys(m reflect.Value) (n int) {
 	return n
 }
 
-// lookUp is MapIndex for keys that can be equal without being identical, as pointers, NaNs and times with a zone are.
-func (d *differ) lookUp(m, key reflect.Value) reflect.Value {
+// lookUp is MapIndex for keys that can be equal without being identical, as pointers, NaNs and times are. It also finds and reports a
+// time whose location has changed.
+func (d *differ) lookUp(m, key reflect.Value, at position) reflect.Value {
 	found := m.MapIndex(key)
-	if !found.IsValid() && d.depth < maxKeyDepth {
-		for other, value := range m.Seq2() {
-			keys := differ{visited: map[visit]bool{}, depth: d.depth + 1, skipsPart: d.skipsPart}
-			keys.diff(key, other, nil)
-			if keys.found.reports == 0 {
-				return value
-			}
+	if found.IsValid() || d.keyDepth == maxKeyDepth || key.Kind() == reflect.String {
+		return found
+	}
+	for other, value := range m.Seq2() {
+		keys := differ{skipsPart: d.skipsPart, keyDepth: d.keyDepth + 1}
+		keys.diff(key, other, position{})
+		if keys.reports == 0 {
+			return value
+		}
+		if key.Type() == timeType && len(keys.found.Lost) == 0 {
+			d.report(at.path, false)
+			return value
 		}
 	}
 	return found
 }
 
-// diffStruct reports a type like time.Time without its internal fields. A type's own notion of equality replaces only
-// the comparison of its unexported fields, because it may be one of identity or order.
-func (d *differ) diffStruct(a, b reflect.Value, path []string) {
-	s := describe(a.Type())
-	if s.isTime && changesOffset(a, b) {
-		d.found.report(path)
+// diffStruct reports a type like big.Int without its internal fields.
+func (d *differ) diffStruct(a, b reflect.Value, at position) {
+	info := describe(a.Type())
+	a = addressable(a)
+	b = addressable(b)
+	if info.isTime {
+		d.diffTime(a, b, at)
 		return
 	}
-	reports := d.found.reports
-	asked := s.equal != nil && a.CanInterface()
+
+	reports := d.reports
 	fields := d
-	if s.opaque {
-		fields = &differ{visited: d.visited, depth: d.depth, skips: d.skips, skipsPart: d.skipsPart}
+	if info.opaque {
+		fields = d.inner()
 	}
-	for _, f := range s.fields {
-		skipped := d.skips != nil && d.skips(strings.TrimPrefix(f.path, "."))
-		if !skipped && (f.exported || !asked) {
-			fields.diff(a.Field(f.index), b.Field(f.index), append(path, f.path))
+	inside := position{path: at.path, normalized: at.normalized || info.custom}
+	for i := range info.fields {
+		f := &info.fields[i]
+		if !d.comparesField(f) {
+			continue
+		}
+		x, y := Field(a, f.Index[0]), Field(b, f.Index[0])
+		switch {
+		case f.omitsEmpty && isEmptyCollection(x) && isEmptyCollection(y):
+		case f.IsExported() || info.equal == nil:
+			fields.diff(x, y, inside.below(f.path))
+		case f.Type == timeType && timeOf(x).Equal(timeOf(y)): // Equal ignores its location
+			fields.diffTime(x, y, inside.below(f.path))
 		}
 	}
 
-	differsByMethod := asked && d.found.reports == reports && !s.equal(a, b)
-	differsInside := s.opaque && fields.found.reports > 0
-	if differsByMethod || differsInside {
-		d.found.report(path)
+	switch {
+	case info.equal != nil && d.reports == reports && !info.equal(a, b):
+		d.report(at.path, !at.normalized || Empty(b))
+	case info.opaque && fields.reports > 0:
+		d.report(at.path, len(fields.found.Lost) > 0)
 	}
+}
+
+func (d *differ) comparesField(f *fieldInfo) bool {
+	named := d.skips != nil && d.skips(f.Name)
+	inUse := f.concurrent && !d.private
+	return !f.transient && !named && !inUse
+}
+
+func isEmptyCollection(v reflect.Value) bool {
+	return (v.Kind() == reflect.Slice || v.Kind() == reflect.Map) && v.Len() == 0
+}
+
+func (d *differ) diffTime(a, b reflect.Value, at position) {
+	x, y := timeOf(a), timeOf(b)
+	if sameTime(x, y) {
+		return
+	}
+	moved := !x.Equal(y) && !x.IsZero() && (!at.normalized || y.IsZero())
+	d.report(at.path, moved || changesOffset(x, y))
 }

@@ -44,7 +44,7 @@ func again[V any](t *testing.T, data []byte) {
 	}
 }
 
-// FuzzUTF8 checks that the JSON codec accepts and preserves a string in any position if and only if it is UTF-8.
+// FuzzUTF8 checks that JSON preserves a string in any position if it is UTF-8, and that Compare otherwise reports a loss.
 func FuzzUTF8(f *testing.F) {
 	for _, seed := range []string{"", "a", "\xff", "\ufffd", `\ufffd`, `\\ufffd`, `\` + "\xff", "\ufffd\xff", `"\ufffd"`, "\xed\xa0\x80", "\u2028<"} {
 		f.Add(seed)
@@ -61,13 +61,12 @@ func FuzzUTF8(f *testing.F) {
 func takes[V any](t *testing.T, s string, v V) {
 	c := codec.Default[V]()
 	written, err := c.Append(nil, v)
-	if (err == nil) != utf8.ValidString(s) {
-		t.Fatalf("%q is UTF-8: %v, and is encoded as %q, %v", s, utf8.ValidString(s), written, err)
-	}
 	if err != nil {
-		return
+		t.Fatal(err)
 	}
-	if got, err := c.Decode(written); err != nil || !reflect.DeepEqual(got, v) {
-		t.Fatalf("%#v came back as %#v, %v", v, got, err)
+	got, err := c.Decode(written)
+	lost := codec.Compare(reflect.ValueOf(&v).Elem(), reflect.ValueOf(&got).Elem(), nil).Lost
+	if err != nil || reflect.DeepEqual(got, v) != utf8.ValidString(s) || (lost == nil) != utf8.ValidString(s) {
+		t.Fatalf("%#v came back as %#v, %v; lost: %q", v, got, err, lost)
 	}
 }

@@ -6,7 +6,7 @@ import (
 	"reflect"
 )
 
-// This file finds the methods that encoding/json calls. Those of encoding/json/v2 are found by name, because a program
+// This file finds the methods that decode and compare a type. Those of encoding/json/v2 are found by name, because a program
 // that is built with GOEXPERIMENT=nojsonv2 cannot import that package.
 
 // hasCustomEncoding reports whether a type controls how it is decoded.
@@ -21,10 +21,27 @@ func readsTokens(t reflect.Type) bool {
 	return found
 }
 
-// marshalsItself reports whether a type controls how it is encoded.
-func marshalsItself(t reflect.Type) bool {
-	p := reflect.PointerTo(t)
-	_, writesTokens := p.MethodByName("MarshalJSONTo")
-	writesText := p.Implements(reflect.TypeFor[encoding.TextMarshaler]()) || p.Implements(reflect.TypeFor[encoding.TextAppender]())
-	return writesTokens || writesText || p.Implements(reflect.TypeFor[json.Marshaler]())
+// equalMethod returns a function that calls Equal or Cmp, if t has one that takes its own type.
+func equalMethod(t reflect.Type) func(a, b reflect.Value) bool {
+	// The names are constants, because the linker would otherwise retain every method of the program.
+	m, ok := reflect.PointerTo(t).MethodByName("Equal")
+	result := reflect.Bool
+	if !ok {
+		m, ok = reflect.PointerTo(t).MethodByName("Cmp")
+		result = reflect.Int
+	}
+	if !ok || m.Type.NumIn() != 2 || m.Type.NumOut() != 1 || m.Type.Out(0).Kind() != result {
+		return nil
+	}
+	other := m.Type.In(1)
+	if other != t && other != reflect.PointerTo(t) {
+		return nil
+	}
+	return func(a, b reflect.Value) bool {
+		if other != t {
+			b = addressOfCopy(b)
+		}
+		got := m.Func.Call([]reflect.Value{addressOfCopy(a), b})[0] // on a copy, because some Cmp methods modify their receiver
+		return got.IsZero() == (result == reflect.Int)
+	}
 }

@@ -47,7 +47,7 @@ func describeFailure(err error) string {
 	case *json.UnsupportedTypeError:
 		return fmt.Sprintf("JSON cannot store the type %v", err.Type)
 	case *json.UnsupportedValueError:
-		return "JSON cannot store NaN, infinity or a cycle, or the type has an unsupported map key or struct tag"
+		return "JSON cannot store NaN or infinity, or the type has an unsupported map key or struct tag"
 	case *json.UnmarshalTypeError:
 		return fmt.Sprintf("a JSON value does not fit the type %v", err.Type)
 	case *json.SyntaxError:

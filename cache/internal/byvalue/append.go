@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/go-nearside/nearside/cache/internal/deepcopy"
+	"github.com/go-nearside/nearside/internal/codec"
 )
 
 // ErrTooLong means that a text exceeds its limit, as that of a cycle always does.
@@ -144,7 +144,7 @@ func (e *encoder) fields(v reflect.Value) {
 		field := v.Field(i)
 		if !field.CanInterface() {
 			v = addressable(v)
-			field = deepcopy.Field(v, i)
+			field = codec.Field(v, i)
 		}
 		e.value(field)
 	}

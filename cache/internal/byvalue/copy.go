@@ -4,7 +4,8 @@ import (
 	"reflect"
 	"strings"
 
-	"github.com/go-nearside/nearside/cache/internal/deepcopy"
+	"github.com/go-nearside/nearside/internal/codec"
+	"github.com/go-nearside/nearside/internal/deepcopy"
 )
 
 // Copy returns an equal value that shares no mutable memory with v, for which Append must have succeeded. That includes its
@@ -26,7 +27,7 @@ func copyTo(dst, src reflect.Value) {
 	case kind == reflect.Struct:
 		src = addressable(src)
 		for _, i := range dataFields(t) {
-			copyTo(deepcopy.Field(dst, i), deepcopy.Field(src, i))
+			copyTo(codec.Field(dst, i), codec.Field(src, i))
 		}
 	case kind == reflect.Array:
 		copyElements(dst, src)

@@ -91,7 +91,7 @@ func (in *Inspector) inspectStored(ctx context.Context, item *tiers.Item, text s
 	switch {
 	case item.State != store.StateFound:
 		return unusable(found.What)
-	case in.Kind.Placeholders:
+	case in.Kind.Placeholders, item.IsPlaceholder():
 		return unusable("a placeholder; each process keeps its own value")
 	case in.tiers.Pending.Has(item.Physical):
 		return unusable("an entry whose invalidation is unconfirmed")

@@ -153,7 +153,7 @@ func (e *Engine) readTrial(ctx context.Context, p *reading.Plan, ops []*reading.
 	p.Purpose = planned // the next part of a batch may find another mode
 }
 
-// shadowAnswer returns a loaded answer with the value from before the codec, whose defects must not reach callers yet.
+// shadowAnswer returns a loaded answer with the value from before the codec, which still has its transient fields.
 func shadowAnswer(a *reading.Answer) *reading.Answer {
 	out := &reading.Answer{Row: a.Source, Tier: a.Tier, Why: base.WhyShadow, Loaded: a.Loaded}
 	if out.Row == nil {

@@ -108,7 +108,7 @@ func (c *Cache) Lease(mode store.LeaseMode, key string) *tiers.Item {
 // Fill stores a value in the store under a lease. An empty text stores "not found".
 func (c *Cache) Fill(leased *tiers.Item, text string, options ...func(*store.Fill)) *store.Fill {
 	c.t.Helper()
-	fill, _, err := c.Entries.Encode(NewRow(*leased.Key.(*string), text))
+	fill, err := c.Entries.Encode(NewRow(*leased.Key.(*string), text))
 	Is(c.t, err, nil)
 	Equal(c.t, "the value was admitted", c.Entries.Admit(&fill), true)
 

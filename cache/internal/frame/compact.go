@@ -32,8 +32,8 @@ const (
 	// maxCompactFresh is half of what its field holds, because the timed fill script may add as much again.
 	maxCompactFresh = math.MaxInt32
 
-	// MaxCompactPayload limits the entries without dependencies that are written in this format. A larger one would save little, and a
-	// lease would rewrite all of it.
+	// MaxCompactPayload limits the entries that are written in this format although they need no section of it. A larger one would save
+	// little, and a lease would rewrite all of it.
 	MaxCompactPayload = 4 << 10
 )
 
@@ -52,16 +52,20 @@ const (
 	sectionVersion
 	sectionTags
 	sectionCompanion
-	sectionFill         // the first bytes of the fill id, less writtenPrefix
+	sectionFill         // the first bytes of the fill id, less writtenPrefix, and above them the structure
 	sectionFresh        // milliseconds to add to those in the header
 	sectionDependencies // the length of the list
 	sectionLookups      // a lookups.Signature
+	sectionPlaceholder  // 1
 	sectionCount
 )
 
 const (
 	writtenSection = writtenPrefix << (prefixShift - compactFillBits) // the prefix as a part of sectionFill
 	checksumMask   = 1<<24 - 1
+
+	// structureShift places Frame.Structure in the bits of sectionFill that v0.7.0 ignores, so that it can read the entry.
+	structureShift = 64 - compactFillBits
 )
 
 // KeyChecksum returns the checksum of the compact entries of a key and a type, less their length.
@@ -74,8 +78,16 @@ func checksum(key string, s *Shape, length int) uint32 {
 	return typeHash&^checksumMask | (typeHash+uint32(xxhash.Sum64String(key))+uint32(length))&checksumMask
 }
 
-// Identify gives a parsed compact frame the key and shape that its checksum confirms.
+// structureMask is combined with the structure of a compact entry. That confirms its key and length without its shape.
+func (f *Frame) structureMask(key string) uint32 {
+	return uint32(xxhash.Sum64String(key)>>32) + uint32(len(f.Payload))
+}
+
+// Identify gives a parsed compact frame its structure, and the key and shape that its checksum confirms.
 func (f *Frame) Identify(key string, s *Shape, schema uint16) {
+	if f.maskedStructure != 0 {
+		f.Structure = f.maskedStructure ^ f.structureMask(key)
+	}
 	switch difference := f.checksum ^ KeyChecksum(key, s); {
 	case difference == 0:
 		f.Key = key
@@ -111,6 +123,12 @@ func (f *Frame) appendCompact(dst []byte) []byte {
 		flags |= compactWritten
 		sections[sectionFill] -= writtenSection
 	}
+	if f.Structure != 0 {
+		sections[sectionFill] |= uint64(f.Structure^f.structureMask(f.Key)) << structureShift
+	}
+	if f.Placeholder {
+		sections[sectionPlaceholder] = 1
+	}
 	if sections != [sectionCount]uint64{} {
 		flags |= compactSections
 	}
@@ -137,7 +155,7 @@ func (f *Frame) appendCompact(dst []byte) []byte {
 	return dst
 }
 
-// parseCompact leaves the key and shape to Identify.
+// parseCompact leaves the key, shape and structure to Identify.
 func (f *Frame) parseCompact(raw string) (err error) {
 	if len(raw) < compactBytes || raw[:offLayout] != magic || raw[offLayout] != layoutCompact {
 		return ErrInvalid
@@ -172,9 +190,11 @@ func (f *Frame) parseCompact(raw string) (err error) {
 		Dependencies: body[:sections[sectionDependencies]],
 		Lookups:      sections[sectionLookups],
 		Payload:      body[sections[sectionDependencies]:],
+		Placeholder:  sections[sectionPlaceholder] != 0,
 		Compact:      true,
 		checksum:     sum&^checksumMask | (sum-uint32(len(raw)))&checksumMask,
 	}
+	f.maskedStructure = uint32(sections[sectionFill] >> structureShift)
 	f.FreshUntil = f.LoadedAt + servertime.Server(number(raw[offCompactFresh:offCompactEpoch])+sections[sectionFresh])*1000
 	f.Expires = f.FreshUntil + servertime.Server(sections[sectionStale])*1000
 	if flags&compactNegative != 0 {

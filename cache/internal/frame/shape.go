@@ -8,8 +8,8 @@ import (
 )
 
 // Shape identifies the type of a frame's value, so that two services which share a namespace and a name notice it
-// instead of reading each other's values. It depends only on the type's name, because its fields, its package and
-// its indirection can change while values stay readable. It holds a readable prefix of the name, and a hash.
+// instead of reading each other's values. It depends only on the type's name; Frame.Structure covers its fields.
+// It holds a readable prefix of the name, and a hash.
 type Shape [16]byte
 
 const shapeName = 12 // bytes of the name in a shape
@@ -28,10 +28,19 @@ func (s Shape) String() string {
 }
 
 // ShapeNameOf returns the name from which the shape of a type is derived.
-func ShapeNameOf(t reflect.Type) string {
+func ShapeNameOf(t reflect.Type) string { return nameOf(t, strings.NewReplacer()) }
+
+// AliasOf returns the name that a type has with the other implementation of encoding/json. Since Go 1.27, json.RawMessage is an alias
+// of jsontext.Value, which changes the name of a generic type that has it as an argument.
+func AliasOf(t reflect.Type) string {
+	const former, present = "encoding/json.RawMessage", "encoding/json/jsontext.Value"
+	return nameOf(t, strings.NewReplacer(former, present, present, former))
+}
+
+func nameOf(t reflect.Type, spelling *strings.Replacer) string {
 	switch kind := t.Kind(); {
-	case kind == reflect.Pointer:
-		return ShapeNameOf(t.Elem())
+	case kind == reflect.Pointer && t.Elem() != t:
+		return nameOf(t.Elem(), spelling)
 	case kind == reflect.String:
 		return "text"
 	case kind == reflect.Slice && t.Elem().Kind() == reflect.Uint8:
@@ -41,11 +50,11 @@ func ShapeNameOf(t reflect.Type) string {
 	case kind >= reflect.Int && kind <= reflect.Complex128:
 		return "number"
 	case t.Name() != "":
-		return unqualified(t.Name())
+		return unqualified(spelling.Replace(t.Name()))
 	case kind == reflect.Slice || kind == reflect.Array:
-		return "[]" + ShapeNameOf(t.Elem())
+		return "[]" + nameOf(t.Elem(), spelling)
 	case kind == reflect.Map:
-		return "map[" + ShapeNameOf(t.Key()) + "]" + ShapeNameOf(t.Elem())
+		return "map[" + nameOf(t.Key(), spelling) + "]" + nameOf(t.Elem(), spelling)
 	default:
 		return kind.String()
 	}

@@ -20,7 +20,7 @@ type Entry struct {
 	Negative    bool              // the row does not exist
 	StaleReason uint8             // not 0 if it is being served stale; an index into base.StaleReasons
 	refresh     uint16            // the fraction of its local life, in 65,536ths, after which to refresh it; 0 for never
-	flags       atomic.Uint32     // flagInvalidated and flagHidden
+	flags       atomic.Uint32     // see flagInvalidated
 	Lagging     bool              // it may come from a lagging replica, and expires early for that reason
 	Original    bool              // it was written, and can be neither loaded nor read from a store
 	Lookups     lookups.Set       // it suits only callers that lack these context keys
@@ -33,7 +33,17 @@ type Entry struct {
 const (
 	flagInvalidated = 1 << iota // by its key
 	flagHidden                  // see Tier.HidePredecessor
+	flagDecoded
 )
+
+// Decoded reports whether the value has come from the codec, which can therefore copy it.
+func (e *Entry) Decoded() bool { return e.hasFlag(flagDecoded) }
+
+// SetDecoded makes Decoded true.
+func (e *Entry) SetDecoded() { e.flags.Or(flagDecoded) }
+
+// InheritDecoded gives an entry the result of Decoded for another with the same value.
+func (e *Entry) InheritDecoded(from *Entry) { e.flags.Or(from.flags.Load() & flagDecoded) }
 
 func (e *Entry) hasFlag(flag uint32) bool { return e.flags.Load()&flag != 0 }
 

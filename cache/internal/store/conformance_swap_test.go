@@ -85,7 +85,7 @@ func TestStore_SwapKeepsOrSetsTheExpiry(t *testing.T) {
 
 func TestPlaceholders_AreSharedUntilInvalidated(t *testing.T) {
 	conformShared(t, func(t *testing.T, s *subject) {
-		s.Store = WithPlaceholders(s.Store, time.Hour, func() uint64 { return 0 })
+		s.Store = WithPlaceholders(s.Store, true, time.Hour, func() uint64 { return 0 })
 		origins := func(reads ...*work) (last uint64) {
 			for _, w := range reads {
 				if s.Lease(s.ctx, LeaseToRead, []*Request{&w.Request}); w.State != StateGranted || last != 0 && w.Granted.Origin != last {

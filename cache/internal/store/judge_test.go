@@ -12,7 +12,7 @@ import (
 
 // leaseOutcomes maps each verdict on a fresh entry or a live lease to the lease script's outcome.
 var leaseOutcomes = map[verdict]int64{
-	isEntry: leaseFound, isLease: leaseHeld, isWriting: leaseWriting, isNewer: leaseNewer,
+	isEntry: leaseFound, isOtherFields: leaseFound, isLease: leaseHeld, isWriting: leaseWriting, isNewer: leaseNewer,
 	isInvalidated: leaseGranted, isOrphan: leaseGranted, isOtherType: leaseGranted, isOlder: leaseGranted,
 	isForeign: leaseGranted, isBroken: leaseGranted,
 }
@@ -84,6 +84,9 @@ func storedCases(s *testStore, now servertime.Server) (cases []storedCase) {
 			add(kind+", "+name, f, epoch, 0, edit)
 		}
 		if f.Compact = f.Kind != frame.KindLease; f.Compact {
+			other := f
+			other.Structure = 7
+			add(kind+", another structure", other, epoch, 0, nil)
 			for name, edit := range map[string]func(string) string{
 				"truncated header":  func(raw string) string { return raw[:compactBytes-1] },
 				"no sections":       func(raw string) string { return raw[:compactBytes] },

@@ -9,7 +9,7 @@ import (
 )
 
 func placeholdersOf(s *testStore) Store {
-	return WithPlaceholders(s.redisStore, time.Hour, func() uint64 { return 9 })
+	return WithPlaceholders(s.redisStore, true, time.Hour, func() uint64 { return 9 })
 }
 
 func TestPlaceholders_LeaseDependsOnWhatHappensAfterTheRead(t *testing.T) {

@@ -35,8 +35,8 @@ var compactVariants = map[string]func(*frame.Frame){
 
 func TestCompact_ChecksumTellsKeyFromType(t *testing.T) {
 	f := compactSample()
-	s := &redisStore{shape: f.Shape}
-	other := &redisStore{shape: frame.NewShape("Order")}
+	s := &redisStore{shape: f.Shape, alias: f.Shape}
+	other := &redisStore{shape: frame.NewShape("Order"), alias: frame.NewShape("Order")}
 	for name, c := range map[string]struct {
 		reader   *redisStore
 		key, raw string
@@ -46,7 +46,7 @@ func TestCompact_ChecksumTellsKeyFromType(t *testing.T) {
 		"another key":                           {s, "nearside:c:user:43", f.Text(), isForeign},
 		"truncated":                             {s, f.Key, f.Text()[:compactBytes+3], isForeign},
 		"another type":                          {other, f.Key, f.Text(), isOtherType},
-		"another schema, whose type may differ": {&redisStore{shape: f.Shape, Settings: Settings{Schema: 1}}, f.Key, f.Text()[:compactBytes+3], isOlder},
+		"another schema, whose type may differ": {&redisStore{shape: f.Shape, alias: f.Shape, Settings: Settings{Schema: 1}}, f.Key, f.Text()[:compactBytes+3], isOlder},
 	} {
 		var got frame.Frame
 		if v := c.reader.judge(&got, c.reader.parse(&got, c.key, c.raw), c.key, f.Epoch, 0); v != c.want {

@@ -17,6 +17,7 @@ var descriptions = [...]string{
 	isDiscarded:   "an entry that was loaded before Redis lost data",
 	isOrphan:      "an orphaned entry of another schema",
 	isOtherType:   "an entry with a different value type",
+	isOtherFields: "an entry of a release whose type has other fields",
 	isOlder:       "an entry of an older Policy.Schema",
 	isNewer:       "an entry of a newer release",
 	isForeign:     "an entry that belongs to another key",

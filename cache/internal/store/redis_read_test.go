@@ -236,7 +236,7 @@ func TestReadBatches_AppliesTheOptionsOfAnyBatch(t *testing.T) {
 	read := func(first ReadOptions) State {
 		r := &Request{Physical: s.Prefix + "k", Epoch: 1}
 		s.redis.Clock.Forget()
-		placeholders := WithPlaceholders(s.redisStore, time.Hour, nil)
+		placeholders := WithPlaceholders(s.redisStore, true, time.Hour, nil)
 		s.redis.ReadBatches(t.Context(), []Batch{{Store: s.redisStore, Options: first}, {Store: placeholders, Requests: []*Request{r}}})
 		return r.State
 	}

@@ -64,9 +64,14 @@ func (s *redisStore) swapFrame(w *Swap) frame.Frame {
 		f.Flags = found.Flags &^ frame.FlagAwaited
 		f.Fill = found.Fill
 		f.Version = found.Version
+		f.Structure = found.Structure
 	}
 	if !w.Loaded {
 		f.Compact = f.Compact && w.Overwrites // a Replace needs the exact times of a full header
+	}
+	if s.keepsStructureInTags(&f) && f.Structure != 0 {
+		f.Tagged = true
+		f.Tags = uint64(f.Structure)
 	}
 	s.size.Observe(len(f.Payload))
 	return f

@@ -56,6 +56,10 @@ type Lookup struct {
 	HandedOff bool
 	// Unreadable means that StateMiss is due to a value that may be valid, but has another type or schema or is damaged.
 	Unreadable bool
+	// OlderSchema means that StateMiss is due to an entry with a lower schema.
+	OlderSchema bool
+	// UnknownStructure means that StateFound is a value that can be loaded again, and that its entry does not tell which fields it has.
+	UnknownStructure bool
 
 	// Entry is set for StateFound if the store keeps decoded entries. The methods for encoded ones then do not apply.
 	Entry *local.Entry
@@ -85,9 +89,10 @@ type Grant struct {
 	// TagNumber is that of a placeholder; see placeholder.go.
 	TagNumber uint64
 
-	key    string
-	asked  servertime.Client
-	shared bool
+	version uint64 // of a placeholder
+	key     string
+	asked   servertime.Client
+	shared  bool
 }
 
 // Held returns the lease for renewal and release.
@@ -136,6 +141,9 @@ func (l *Lookup) SameExpiry(other *Lookup) bool {
 // Payload returns the encoded value, which must not be modified. ok is false if the entry holds the zero value.
 func (l *Lookup) Payload() (payload []byte, ok bool, err error) {
 	f := &l.frame
+	if f.Placeholder {
+		return nil, false, errPlaceholder
+	}
 	if f.Kind == frame.KindNegative || f.Flags&frame.FlagNil != 0 && f.Payload == "" {
 		return nil, false, nil
 	}

@@ -144,6 +144,8 @@ type Settings struct {
 	Hash     func(encoded string) uint64 // of a key, for Local
 
 	ShapeName     string
+	ShapeAlias    string // another name of the same type, or ""
+	Structure     uint32 // see frame.Frame.Structure
 	Schema        uint16
 	Tagged        bool // the values may have tags
 	OnlyCopies    bool // the values cannot be reloaded
@@ -233,6 +235,8 @@ type Fill struct {
 	Dependencies string
 	// Lookups has the keys of Entry.Lookups. An entry with any has that format too.
 	Lookups lookups.Signature
+	// LocalOnly means that the codec does not preserve the value, so that a shared store gets a placeholder for it.
+	LocalOnly bool
 	// Placeholder, unless it is 0, is the origin of a new placeholder; see placeholder.go.
 	Placeholder uint64
 

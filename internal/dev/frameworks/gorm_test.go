@@ -37,15 +37,19 @@ func TestGORM_WorksAsLoader(t *testing.T) {
 		return u
 	}
 
-	t.Run("lost field is reported", func(t *testing.T) {
+	t.Run("hidden field is kept and reported", func(t *testing.T) {
 		s := newService(t)
 		users := newInstance(t, s, load, hour)
 		for _, hash := range append(make([]string, 30), "secret", "secret") {
-			_, err := users.Get(t.Context(), create(t, hash).ID)
+			u, err := users.Get(t.Context(), create(t, hash).ID)
 			must(t, err)
+			must(t, db.Save(&u).Error)
+			if saved, err := load(t.Context(), u.ID); saved.PasswordHash != hash {
+				t.Errorf("saved %+v, %v", saved, err)
+			}
 		}
 		found := users.Client().Check(t.Context())
-		if s.log.Count("lost=.PasswordHash") != 1 || len(found) != 1 || !strings.Contains(found[0].What, ".PasswordHash") {
+		if s.log.Count("changes .PasswordHash") != 1 || len(found) != 1 || !strings.Contains(found[0].What, ".PasswordHash") {
 			t.Errorf("Check = %v, log = %s", found, &s.log)
 		}
 	})

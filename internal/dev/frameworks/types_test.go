@@ -80,7 +80,7 @@ func TestMsgpack_ChangedOffsetIsReported(t *testing.T) {
 	hooks := cache.Hooks[int, meeting]{Codec: cache.NewCodec[meeting]("msgpack", msgpack.Marshal, msgpack.Unmarshal)}
 	now := time.Now()
 	_, local := now.Zone()
-	if found := findingsFor(t, meeting{now.In(time.FixedZone("", local+3600))}, hooks); !strings.Contains(found, "loses .At") {
+	if found := findingsFor(t, meeting{now.In(time.FixedZone("", local+3600))}, hooks); !strings.Contains(found, "changes .At") {
 		t.Errorf("another zone: Check = %s", found)
 	}
 	if found := findingsFor(t, meeting{now}, hooks); found != "[]" {

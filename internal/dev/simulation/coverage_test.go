@@ -30,6 +30,8 @@ func (s *scenario) features() (names []string) {
 		"DeniesAccess":                     c.Access == cache.DeniesAccess,
 		"no bus":                           c.Heartbeat == cache.Off && !c.OpenLocal,
 		"LocalOnly":                        c.LocalOnly != "",
+		"a lossy codec":                    c.Lossy,
+		"two structures":                   c.TwoStructures,
 		"ReplicaLag":                       c.Replica != "",
 		"StaleTTL":                         c.Policy.StaleTTL > 0,
 		"RefreshAfter":                     c.Policy.RefreshAfter > 0,

@@ -175,9 +175,11 @@ func (g *generator) chooseKindsOfData() {
 	}
 	if name := pick(g, c.Caches...); name != values && c.Policy.LocalTTL != cache.Off && g.chance(0.25) {
 		c.LocalOnly = name
+		c.Lossy = name.hasLoader() && g.chance(0.6)
 	} else if !c.OpenLocal && g.chance(0.1) { // about five entries; only copies may be evicted
 		c.LocalBytes = 2000
 	}
+	c.TwoStructures = c.TwoSchemas && g.chance(0.5)
 	if c.Index {
 		c.Aliases, c.IndexNegativeTTL = g.chance(0.3), pick(g, 0, 0, 300*time.Millisecond, 10*time.Second)
 	}

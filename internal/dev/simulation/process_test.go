@@ -92,7 +92,7 @@ func (p *process) openCache(name cacheName) *cache.Cache[int, value] {
 	policy, hooks := c.Policy, cache.Hooks[int, value]{Equal: p.equal}
 	policy.LocalEntries = 1000 // room for all keys, in tables that are quick to allocate
 	policy.TrackDependencies = c.tracks(name)
-	if policy.LocalOnly = c.LocalOnly == name; policy.LocalOnly && policy.LocalTTL == 0 {
+	if policy.LocalOnly = c.LocalOnly == name && !c.Lossy; policy.LocalOnly && policy.LocalTTL == 0 {
 		policy.LocalTTL = min(policy.TTL, time.Minute) // as in the other caches
 	}
 	if name == values && c.Authoritative {
@@ -103,16 +103,22 @@ func (p *process) openCache(name cacheName) *cache.Cache[int, value] {
 			policy.WaitReplicas = 1
 		}
 	}
-	if name == values || name == other {
+	switch {
+	case name == values || name == other:
 		policy.ReplicaLag = 0
-	} else {
+	case c.TwoStructures && name.hasLoader():
+		hooks.Transient = []string{fmt.Sprint(".Unused", p.schema)} // these paths are part of the structure
+	default:
 		policy.Schema = p.schema
 	}
 	if c.Versions && (name == rows || name == fetched) {
 		hooks.Version = func(v value) uint64 { return v.Version }
 	}
 	if c.Large && !policy.LocalOnly {
-		hooks.Codec = paddingCodec(p.slot % 2 * maxCompactPayload)
+		hooks.Codec = paddingCodec(p.slot % 2 * largeValue)
+	}
+	if c.Lossy && c.LocalOnly == name {
+		hooks.Codec = cache.NewCodec[value]("lossy", marshalLossily, json.Unmarshal)
 	}
 	if c.Spellings {
 		hooks.Normalize = func(key int) int { return key % spellingStep }
@@ -135,8 +141,16 @@ func (p *process) openCache(name cacheName) *cache.Cache[int, value] {
 	return must1(cache.New(p.client, string(name), loader, policy, hooks))
 }
 
-// maxCompactPayload is the size above which a value is stored with a full header.
-const maxCompactPayload = 4 << 10
+const largeValue = 4 << 10
+
+// marshalLossily changes two values in three, so that the entries and placeholders of a key replace each other.
+func marshalLossily(v any) ([]byte, error) {
+	changed := *v.(*value)
+	if changed.Origin%3 != 0 {
+		changed.Email++
+	}
+	return json.Marshal(changed)
+}
 
 // paddingCodec is JSON, followed by a number of spaces.
 func paddingCodec(spaces int) cache.Codec[value] {

@@ -68,10 +68,12 @@ type config struct {
 	Large      bool // the processes in odd slots store values that are too large for the compact format
 	Versions   bool
 	TwoSchemas bool
-	Tracked    bool // the caches pages and tree track their dependencies
-	PageOwners bool // a tracked page also contains a row that it finds with the index
-	Replica    replicaUse
-	Tenants    bool // the loader of rows looks for a tenant in its context, which some reads have
+	// TwoStructures replaces the higher schema of TwoSchemas with another structure of the type.
+	TwoStructures bool
+	Tracked       bool // the caches pages and tree track their dependencies
+	PageOwners    bool // a tracked page also contains a row that it finds with the index
+	Replica       replicaUse
+	Tenants       bool // the loader of rows looks for a tenant in its context, which some reads have
 
 	Conditional      bool         // Add, Replace and Take are used
 	Extends          bool         // so is Extend
@@ -81,6 +83,7 @@ type config struct {
 	Deadlines        bool         // some values of the caches values and fetched have one
 	DeadlineHook     bool         // deadlines come from Hooks.ExpiresAt instead of the calls
 	LocalOnly        cacheName    // the cache that has that option
+	Lossy            bool         // that cache has instead a codec that changes some values
 	LocalBytes       int64        // of each client
 	Aliases          bool         // the index has a second key for each email
 	Spellings        bool         // each process has its own spelling of a key, which Hooks.Normalize removes

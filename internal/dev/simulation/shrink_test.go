@@ -27,7 +27,7 @@ func firstFailure(k *checker, rule string) *failure {
 // simplifications turn off one feature each.
 var simplifications = []func(*config){
 	func(c *config) { c.Versions = false },
-	func(c *config) { c.TwoSchemas = false },
+	func(c *config) { c.TwoSchemas, c.TwoStructures = false, false },
 	func(c *config) { c.TLS = false },
 	func(c *config) { c.Anonymous = false },
 	func(c *config) { c.Large = false },

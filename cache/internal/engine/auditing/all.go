@@ -107,10 +107,7 @@ func (au *Auditor) loadNow(ctx context.Context, key base.Key) sample {
 		return sample{err: err}
 	}
 	result := au.runner.Settle(&out, 0)
-	if result.Err == nil {
-		_, _, _ = au.entries.Encode(result.Row) // records the codec's losses, which concern the whole cache
-	}
-	return sample{row: result.Row, err: result.Err}
+	return sample{row: au.asCached(result), err: result.Err}
 }
 
 func (au *Auditor) differenceOf(e cached, loaded *sample) (w Wrong, differs bool) {
@@ -120,7 +117,7 @@ func (au *Auditor) differenceOf(e cached, loaded *sample) (w Wrong, differs bool
 		return w, true
 	}
 	if !au.Kind.LiveObjects || e.row.Negative || loaded.err != nil {
-		d := compare(au.Cache, e.row, loaded)
+		d := compare(au.entries, e.row, loaded)
 		w.Kind = d.kind
 		w.Fields = d.fields
 		return w, d.differs()
@@ -129,7 +126,7 @@ func (au *Auditor) differenceOf(e cached, loaded *sample) (w Wrong, differs bool
 	// Unlike an audit, a test can read the fields of live objects.
 	w.Kind = MismatchChanged
 	w.Err = codec.Call(func() error {
-		w.Fields = codec.DiffExcept(au.Values.Of(e.row), au.Values.Of(loaded.row), nil, au.unreadable(e.row, loaded.row))
+		w.Fields = codec.Diff(au.Values.Of(e.row), au.Values.Of(loaded.row), nil, au.unreadable(e.row, loaded.row))
 		differs = len(w.Fields) > 0
 		if au.Values.Equal != nil {
 			differs = !au.Values.Equal(e.row, loaded.row)

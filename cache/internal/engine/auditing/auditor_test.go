@@ -87,7 +87,7 @@ func TestAudit_EndsAsSoonAsItsEntryIsGone(t *testing.T) {
 		"refreshed": func(f *fixture, old *base.Row) { // a refresh keeps the origin
 			f.Lose("k")
 			leased := f.Lease(store.LeaseToRead, "k")
-			fill, _, _ := f.Entries.Encode(NewRow("k", "other"))
+			fill, _ := f.Entries.Encode(NewRow("k", "other"))
 			fill.Request, fill.TTL, fill.Entry.Origin = &leased.Request, TTL, old.Origin
 			f.Store.Fill(f.t.Context(), []*store.Fill{&fill}, func(int, int) {})
 		},
@@ -231,33 +231,20 @@ func TestExplainsDifference_NeedsALagOrOtherInnerEntries(t *testing.T) {
 	})
 }
 
-func TestCompare_ReportsLossesOnlyOfEqualValues(t *testing.T) {
+func TestCompare_NeedsEqualOnlyForLiveObjects(t *testing.T) {
 	Run(t, func(t *testing.T, w *World) {
 		c := w.Cache()
-		cached, lost := NewRow("k", "v"), []string{".Field"}
-		Equal(t, "an equal value", compare(c.Cache, cached, &sample{row: NewRow("k", "v"), lost: lost}).kind, MismatchCodec)
-		Equal(t, "another value", compare(c.Cache, cached, &sample{row: NewRow("k", "new"), lost: lost}).kind, MismatchChanged)
+		cached := NewRow("k", "v")
+		Equal(t, "an equal value", compare(c.Entries, cached, &sample{row: NewRow("k", "v")}).matches(), true)
+		Equal(t, "another value", compare(c.Entries, cached, &sample{row: NewRow("k", "new")}).kind, MismatchChanged)
 		Equal(t, "rows without digests are identical", (&sample{row: NewRow("k", "new")}).identicalTo(cached), false)
 		Equal(t, "the log", c.Process.Logs.String(), "")
 
 		live := w.Cache(LocalOnly)
-		Equal(t, "live objects without Hooks.Equal", compare(live.Cache, cached, &sample{row: cached}).known, false)
+		Equal(t, "live objects without Hooks.Equal", compare(live.Entries, cached, &sample{row: cached}).known, false)
 		Equal(t, "warnings", live.Process.Logs.Count("requires Hooks.Equal"), 1)
 		live.Values.Equal = func(a, b *base.Row) bool { return Text(a) == Text(b) }
-		Equal(t, "with it", compare(live.Cache, cached, &sample{row: cached}).matches(), true)
-	})
-}
-
-func TestAudit_FindsWhatTheCodecLoses(t *testing.T) {
-	Run(t, func(t *testing.T, w *World) {
-		f := newFixture(t, w, func(s *Setup) {
-			s.Values.Encode = func(row *base.Row) ([]byte, error) { return fmt.Appendf(nil, "%.3q", Text(row)), nil }
-		})
-		w.Write("k", "truncated")
-		f.audit(f.Copy("k", "truncated"))
-		w.Sleep(AuditDelay)
-		f.counted("the audit", outcomes{mismatches: 1})
-		Equal(t, "the entry, which a reload would not repair", f.Stored("k"), "tru")
+		Equal(t, "with it", compare(live.Entries, cached, &sample{row: cached}).matches(), true)
 	})
 }
 

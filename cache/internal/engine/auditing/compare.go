@@ -1,9 +1,8 @@
 package auditing
 
 import (
-	"bytes"
-
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
+	"github.com/go-nearside/nearside/cache/internal/engine/entry"
 	"github.com/go-nearside/nearside/cache/internal/engine/tracking"
 	"github.com/go-nearside/nearside/internal/codec"
 )
@@ -12,7 +11,6 @@ import (
 type sample struct {
 	row        *base.Row
 	err        error
-	lost       []string           // the paths at which the codec changes the row
 	lagging    bool               // it may come from a lagging replica
 	reads      *tracking.Recorder // nil unless dependencies are tracked
 	background bool               // the audit has loaded it, rather than a caller
@@ -20,7 +18,7 @@ type sample struct {
 
 // identicalTo reports whether the digests show that a sample equals an entry.
 func (s *sample) identicalTo(cached *base.Row) bool {
-	if s.err != nil || len(s.lost) > 0 {
+	if s.err != nil {
 		return false
 	}
 	return cached.Digest != 0 && cached.Digest == s.row.Digest
@@ -50,10 +48,8 @@ func (d difference) matches() bool { return d.known && d.kind == "" }
 
 func (d difference) differs() bool { return d.kind != "" }
 
-// compare compares an entry with a later result of the loader, in two steps: the entry with the decoded copy of that
-// result, and the copy with the original. The second step was taken when the result was encoded, before any caller
-// could modify the original.
-func compare(c *base.Cache, cached *base.Row, loaded *sample) difference {
+// compare compares an entry with a later result of the loader, which has passed through Encode.
+func compare(c *entry.Converter, cached *base.Row, loaded *sample) difference {
 	missing := loaded.err != nil
 	switch {
 	case !base.DescribesRow(loaded.err):
@@ -74,9 +70,6 @@ func compare(c *base.Cache, cached *base.Row, loaded *sample) difference {
 	if err != nil {
 		c.Warn("an audit failed to compare two values", err)
 	}
-	if d.matches() && len(loaded.lost) > 0 {
-		return difference{known: true, kind: MismatchCodec, fields: loaded.lost}
-	}
 	return d
 }
 
@@ -85,9 +78,8 @@ const errNoEqual = codec.Error("Policy.LocalOnly requires Hooks.Equal")
 // CanCompare reports whether audits have a way to compare two values.
 func (au *Auditor) CanCompare() bool { return !au.Kind.LiveObjects || au.Values.Equal != nil }
 
-// compareValues compares private copies from the codec, because callers may be initializing the fields that it omits
-// in the shared value.
-func compareValues(c *base.Cache, cached, loaded *base.Row) (difference, error) {
+// compareValues compares private copies, which Hooks.Equal may modify.
+func compareValues(c *entry.Converter, cached, loaded *base.Row) (difference, error) {
 	if c.Kind.LiveObjects {
 		if c.Values.Equal == nil {
 			return difference{}, errNoEqual
@@ -95,26 +87,15 @@ func compareValues(c *base.Cache, cached, loaded *base.Row) (difference, error) 
 		return changedIf(!c.Values.Equal(cached, loaded), nil), nil
 	}
 
-	var payloads [2][]byte
+	var copies [2]*base.Row
 	for i, row := range [2]*base.Row{cached, loaded} {
-		payload, err := c.Values.Encode(row)
+		copied, err := c.Copy(row)
 		if err != nil {
 			return difference{}, err
 		}
-		payloads[i] = payload
+		copies[i] = copied
 	}
-	if bytes.Equal(payloads[0], payloads[1]) {
-		return noDifference, nil
-	}
-
-	var copies [2]*base.Row
-	for i, payload := range payloads {
-		copies[i] = c.Values.NewRow(c.Keys.Of(cached), nil)
-		if err := c.Values.Decode(copies[i], payload); err != nil {
-			return difference{}, err
-		}
-	}
-	fields := codec.Diff(c.Values.Of(copies[0]), c.Values.Of(copies[1]))
+	fields := codec.Diff(c.Values.Of(copies[0]), c.Values.Of(copies[1]), nil, nil)
 	if c.Values.Equal != nil {
 		return changedIf(!c.Values.Equal(copies[0], copies[1]), fields), nil
 	}

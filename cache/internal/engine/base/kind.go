@@ -26,7 +26,7 @@ type Kind struct {
 	KeepsCopies bool
 	// LiveObjects means that values are never encoded.
 	LiveObjects bool
-	// Placeholders means that the store has those in place of the values; see store.WithPlaceholders.
+	// Placeholders means that the store has those in place of all values; see store.WithPlaceholders.
 	Placeholders bool
 
 	// What makes an entry invalid, apart from an invalidation of its key or cache.

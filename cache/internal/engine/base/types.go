@@ -47,10 +47,14 @@ func (k *Keys) Encoded(physical string) string { return physical[len(k.Prefix):]
 
 // Values are the operations on a cache's value type.
 type Values struct {
-	Type      reflect.Type
-	RowSize   uintptr
-	ShapeName string
-	KeepsNil  bool // the default codec for []byte is used, whose encoding cannot tell nil from empty
+	Type       reflect.Type
+	RowSize    uintptr
+	ShapeName  string
+	ShapeAlias string // see frame.AliasOf
+	Structure  uint32 // see codec.Structure; 0 for live objects, and for text and bytes that are stored as they are
+	CodecName  string // from NewCodec, or ""
+	JSON       bool   // the default codec is used, and stores JSON
+	KeepsNil   bool   // the default codec for []byte is used, whose encoding cannot tell nil from empty
 
 	// NewRow returns a row with a copy of key. It has the value of from, or the zero value if that is nil.
 	NewRow func(key Key, from *Row) *Row
@@ -59,6 +63,7 @@ type Values struct {
 	Decode func(into *Row, payload []byte) error
 
 	// The hooks are nil unless the application has set them.
+	Clone             func(*Row) // replaces the value with its copy
 	Version           func(*Row) uint64
 	TTLFor            func(*Row) time.Duration
 	ExpiresAt         func(*Row) time.Time

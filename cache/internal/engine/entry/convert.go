@@ -7,7 +7,6 @@ package entry
 import (
 	"fmt"
 	"sync/atomic"
-	"time"
 
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
 	"github.com/go-nearside/nearside/cache/internal/engine/tiers"
@@ -22,43 +21,65 @@ type Converter struct {
 	*base.Cache
 	tiers *tiers.Tiers
 
-	sizes      *local.Sizes
-	losses     codec.LossDetector
-	failure    atomic.Pointer[CodecFailure]
-	warnedCost atomic.Bool
+	sizes       *local.Sizes
+	copies      copies
+	omitsFields bool // JSON does, although they are not transient
+	defects     defects
+	warnedCost  atomic.Bool
 }
 
 // NewConverter returns the Converter of a cache.
 func NewConverter(t *tiers.Tiers) *Converter {
-	c := &Converter{Cache: t.Cache, tiers: t, sizes: local.NewSizes(t.Values.RowSize)}
-	c.losses.Ignored = t.Values.Transient
-	return c
-}
-
-// LossRemedy is the advice for a codec that loses data.
-const LossRemedy = "cache a type that the codec preserves, set Hooks.Codec or Policy.LocalOnly, or, if the loss is intended, tag the field `nearside:\"transient\"` or add its path to Hooks.Transient"
-
-// LostPaths returns the parts of the value type that the codec has changed or dropped.
-func (c *Converter) LostPaths() []string { return c.losses.Paths() }
-
-// CodecFailure records a value that could not be encoded.
-type CodecFailure struct {
-	Err error
-	At  time.Time
-}
-
-// LastFailure returns the most recent failure to encode a value, or nil.
-func (c *Converter) LastFailure() *CodecFailure { return c.failure.Load() }
-
-// Encode returns the fill for a value. Its entry is a new row with the decoded payload. Callers get that row, so that
-// the first read returns the same value as later ones. lost has the paths at which it differs from the source.
-// The error wraps ErrCodec, and after a panic also a *guard.PanicError.
-func (c *Converter) Encode(source *base.Row) (fill store.Fill, lost []string, err error) {
-	fill, lost, err = c.encode(source)
-	if err == nil && !c.Kind.OnlyCopies { // a load replaces this with its own
-		c.SetLookups(&fill, c.Lookups.OfWrites())
+	return &Converter{
+		Cache:       t.Cache,
+		tiers:       t,
+		sizes:       local.NewSizes(t.Values.RowSize),
+		copies:      newCopies(&t.Values),
+		omitsFields: t.Values.JSON && codec.OmitsFields(t.Values.Type, t.Values.Transient),
 	}
-	return fill, lost, err
+}
+
+// Encode returns the fill for a value that can be loaded again. Its entry is a new row with an equal value, which no caller has: the decoded
+// payload, or else a copy that stays in the local tier. The error wraps ErrCodec, and after a panic also a *guard.PanicError.
+func (c *Converter) Encode(source *base.Row) (store.Fill, error) {
+	fill, changes, err := c.roundTrip(source)
+	if base.IsPanic(err) {
+		return fill, c.fail(err)
+	}
+	if err == nil && len(changes.All) == 0 {
+		return fill, nil
+	}
+	if err == nil {
+		err = changeError(changes.All)
+	}
+
+	kept, copyErr := c.keep(source)
+	if copyErr != nil {
+		return fill, c.fail(fmt.Errorf("%w, and it cannot be copied: %w", err, copyErr))
+	}
+	c.noteDefect(err, changes.All)
+	return store.Fill{Entry: kept, Expires: source.Expires, LocalOnly: true}, nil
+}
+
+// EncodeWritten is Encode for the value of a write. If that is the only copy, all processes need it, so it is stored despite a
+// harmless difference, and a loss is an error.
+func (c *Converter) EncodeWritten(source *base.Row) (store.Fill, error) {
+	if !c.Kind.OnlyCopies {
+		fill, err := c.Encode(source)
+		if err == nil {
+			c.SetLookups(&fill, c.Lookups.OfWrites())
+		}
+		return fill, err
+	}
+
+	fill, changes, err := c.roundTrip(source)
+	if err == nil && len(changes.Lost) > 0 {
+		err = changeError(changes.Lost)
+	}
+	if err != nil {
+		return fill, c.fail(err)
+	}
+	return fill, nil
 }
 
 // SetLookups limits the entry of a fill to the callers that lack some context keys.
@@ -67,47 +88,29 @@ func (c *Converter) SetLookups(fill *store.Fill, keys lookups.Set) {
 	fill.Lookups = c.Lookups.SignatureOf(keys)
 }
 
-func (c *Converter) encode(source *base.Row) (fill store.Fill, lost []string, err error) {
+// roundTrip encodes a value, decodes the payload into a new row, and compares the two. A live object passes as it is.
+func (c *Converter) roundTrip(source *base.Row) (fill store.Fill, changes codec.Changes, err error) {
 	key := c.Keys.Of(source)
 	fill.Expires = source.Expires
 	switch {
 	case c.Kind.LiveObjects:
 		fill.Entry = c.Values.NewRow(key, source)
-		return fill, nil, nil
+		return fill, changes, nil
 	case c.Values.KeepsNil && c.Values.Of(source).IsNil():
-		fill.Entry = c.Values.NewRow(key, nil)
+		fill.Entry = c.zeroRow(key)
 		fill.Nil = true
-		return fill, nil, nil
+		return fill, changes, nil
 	}
 
-	fill.Payload, fill.Entry, err = c.roundTrip(key, source)
+	fill.Payload, err = c.encodePayload(source)
 	if err != nil {
-		c.Counters.EncodeErrors.Add(1)
-		c.failure.Store(&CodecFailure{Err: err, At: time.Now()})
-		return fill, nil, err
+		return fill, changes, fmt.Errorf("%w: encode: %w", base.ErrCodec, err)
 	}
-
-	lost, added := c.losses.Compare(c.Values.Of(source), c.Values.Of(fill.Entry))
-	for _, path := range added {
-		c.Log.Warn("nearside: codec loses part of the value, so callers receive it incomplete; "+LossRemedy, "type", c.Values.Type, "lost", path)
-	}
-	return fill, lost, nil
-}
-
-// roundTrip encodes a value, and decodes the payload into a new row.
-func (c *Converter) roundTrip(key base.Key, source *base.Row) (payload []byte, decoded *base.Row, err error) {
-	err = codec.Call(func() (err error) {
-		payload, err = c.Values.Encode(source)
-		return err
-	})
+	fill.Entry, err = c.decodePayload(key, fill.Payload)
 	if err != nil {
-		return nil, nil, fmt.Errorf("%w: encode: %w", base.ErrCodec, err)
+		return fill, changes, fmt.Errorf("%w: read back: %w", base.ErrCodec, err)
 	}
-	decoded, err = c.decodePayload(key, payload)
-	if err != nil {
-		return nil, nil, fmt.Errorf("%w: read back: %w", base.ErrCodec, err)
-	}
-	return payload, decoded, nil
+	return fill, codec.Compare(c.Values.Of(source), c.Values.Of(fill.Entry), c.Values.Transient), nil
 }
 
 // Admit sets the TTLs and the version of an encoded value. It reports false if the value must not be stored.
@@ -123,8 +126,28 @@ func (c *Converter) Admit(fill *store.Fill) bool {
 	return c.setLifetime(fill)
 }
 
+func (c *Converter) encodePayload(row *base.Row) (payload []byte, err error) {
+	err = codec.Call(func() (err error) {
+		if !c.Values.JSON { // the default codec makes this check itself
+			err = codec.CheckAcyclic(c.Values.Of(row), c.Values.CodecName)
+		}
+		if err == nil {
+			payload, err = c.Values.Encode(row)
+		}
+		return err
+	})
+	return payload, err
+}
+
 func (c *Converter) decodePayload(key base.Key, payload []byte) (*base.Row, error) {
-	row := c.Values.NewRow(key, nil)
+	row := c.zeroRow(key)
 	err := codec.Call(func() error { return c.Values.Decode(row, payload) })
 	return row, err
+}
+
+// zeroRow returns the row for an entry without a payload.
+func (c *Converter) zeroRow(key base.Key) *base.Row {
+	row := c.Values.NewRow(key, nil)
+	row.SetDecoded()
+	return row
 }

@@ -16,7 +16,7 @@ import (
 // encode returns the fill for a value.
 func encode[V any](t *testing.T, c *Cache, value V) *store.Fill {
 	t.Helper()
-	fill, _, err := c.Entries.Encode(NewRow("k", value))
+	fill, err := c.Entries.Encode(NewRow("k", value))
 	Is(t, err, nil)
 	return &fill
 }
@@ -35,13 +35,14 @@ func TestEncode_RemembersTheLastFailure(t *testing.T) {
 	for step, option := range map[string]Option{"encode": FailingEncode, "read back": FailingDecode} {
 		Case(t, step, func(t *testing.T, w *World) {
 			c := w.Cache(option)
-			_, _, err := c.Entries.Encode(NewRow("k", "v"))
-			Is(t, err, base.ErrCodec)
-			Equal(t, "the error names the step", strings.Contains(err.Error(), step), true)
+			fill := encode(t, c, "v")
+			Equal(t, "the value stays local", fill.LocalOnly, true)
+			Equal(t, "the value", Text(fill.Entry), "v")
+			last := c.Entries.LatestDefect()
+			Is(t, last.Cause, base.ErrCodec)
+			Equal(t, "the error names the step", strings.Contains(last.Cause.Error(), step), true)
 			Equal(t, "counted", c.Counters.EncodeErrors.Load(), 1)
-			if last := c.Entries.LastFailure(); last == nil || last.Err != err || time.Since(last.At) != 0 {
-				t.Errorf("the last failure is %+v", last)
-			}
+			Equal(t, "its age", time.Since(last.At), 0)
 		})
 	}
 }

@@ -25,8 +25,11 @@ func (c *Converter) Cost(item *tiers.Item, row *base.Row, payload []byte) int64 
 		return 0
 	case c.Values.Cost != nil && !row.Negative:
 		return c.costFromHook(row)
-	case c.Kind.LiveObjects && !row.Negative:
+	case row.Negative, row.Decoded():
+	case c.Kind.LiveObjects, c.Values.Clone != nil: // the result of that hook may be in use too
 		return liveObjectCost + int64(c.overhead(item, row))
+	default:
+		return c.sizes.Of(c.Values.Of(row), c.overhead(item, row), 0, nil)
 	}
 
 	decodeAgain := func() reflect.Value {

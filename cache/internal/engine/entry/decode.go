@@ -6,6 +6,7 @@ import (
 	"github.com/go-nearside/nearside/cache/internal/engine/tracking"
 	"github.com/go-nearside/nearside/cache/internal/store"
 	"github.com/go-nearside/nearside/cache/internal/validity"
+	"github.com/go-nearside/nearside/internal/codec"
 )
 
 // Decoded is an entry from the store as a row, which has all fields set except for its lifetime.
@@ -24,6 +25,10 @@ func (c *Converter) Decode(item *tiers.Item, stored *store.Lookup, inner trackin
 		return Decoded{Verdict: validity.Invalid}, err
 	}
 
+	if stored.UnknownStructure && !c.isComplete(row, payload) {
+		return Decoded{Verdict: validity.Invalid}, nil
+	}
+
 	verdict := c.CheckTags(row, validity.TagStamp{Number: *stored.TagNumber()})
 	if verdict == validity.Valid && !item.TagsSynced {
 		verdict = validity.Unknown
@@ -40,6 +45,16 @@ func (c *Converter) Decode(item *tiers.Item, stored *store.Lookup, inner trackin
 	return Decoded{Row: row, Payload: payload, Verdict: verdict}, nil
 }
 
+// isComplete reports whether this process would have stored a payload from v0.7.0 or earlier. Those releases did not record the fields of
+// the type, and stored values that the codec had changed. Only JSON is known to encode a value in the same way twice.
+func (c *Converter) isComplete(row *base.Row, payload []byte) bool {
+	if !c.Values.JSON {
+		return true
+	}
+	again, err := c.encodePayload(row)
+	return err == nil && !c.omitsFields && codec.SameJSON(again, payload)
+}
+
 // decodeRow returns an encoded entry as a row without tags.
 func (c *Converter) decodeRow(key base.Key, stored *store.Lookup) (row *base.Row, payload []byte, err error) {
 	payload, hasValue, err := stored.Payload()
@@ -52,7 +67,7 @@ func (c *Converter) decodeRow(key base.Key, stored *store.Lookup) (row *base.Row
 			return nil, nil, err
 		}
 	} else {
-		row = c.Values.NewRow(key, nil)
+		row = c.zeroRow(key)
 	}
 
 	row.Negative = stored.Negative()
@@ -61,4 +76,11 @@ func (c *Converter) decodeRow(key base.Key, stored *store.Lookup) (row *base.Row
 	row.Origin = stored.Origin()
 	row.Digest = stored.Digest(payload)
 	return row, payload, nil
+}
+
+// IsFailure reports whether a value that the cache cannot read is an error instead of a miss. That is the safe answer of a granting cache,
+// and a higher schema is the way to drop the values of any that does not deny access.
+func (c *Converter) IsFailure(stored *store.Lookup) bool {
+	isData := c.Kind.Authoritative && !c.Kind.Grants && !stored.OlderSchema
+	return stored.Unreadable && (isData || c.Kind.Denies)
 }

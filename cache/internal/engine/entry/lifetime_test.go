@@ -46,7 +46,7 @@ func TestAdmit_SetsTheLifetime(t *testing.T) {
 			if test.deadline != 0 {
 				row.Expires = c.Now().Add(test.deadline)
 			}
-			fill, _, _ := c.Entries.Encode(row)
+			fill, _ := c.Entries.Encode(row)
 
 			var got lifetime
 			if c.Entries.Admit(&fill) {

@@ -12,11 +12,17 @@ import (
 )
 
 // With Policy.LocalOnly, values are never encoded. They take the usual steps, but a shared store holds placeholders for
-// them (see store.WithPlaceholders). A row's digest names the placeholder under which it was loaded or written.
+// them (see store.WithPlaceholders). So it does in any cache for a value that the codec does not preserve. A row's digest names the
+// placeholder under which it was loaded or written.
+
+// NeedsPlaceholder reports whether the store gets a placeholder for a fill.
+func (c *Converter) NeedsPlaceholder(fill *store.Fill) bool {
+	return c.Kind.Placeholders || c.Kind.Shared && fill.LocalOnly
+}
 
 // Digest returns local.Entry.Digest for a value or its absence. Without a payload, each one counts as different.
 func (c *Converter) Digest(fill *store.Fill, negative bool) uint64 {
-	if c.Kind.LiveObjects {
+	if c.Kind.LiveObjects || fill.LocalOnly {
 		return depend.PlaceholderDigest(rand.Uint64(), nil)
 	}
 	return fill.Digest(negative)
@@ -34,6 +40,9 @@ func PlaceholderDigest(origin uint64, row *base.Row) uint64 {
 // PlaceholderFor returns the origin of the placeholder for a row that was loaded under a lease. If the present one
 // predates an invalidation of the row's tags, no dependent entry could be verified with it, so the fill must replace it.
 func (c *Converter) PlaceholderFor(row *base.Row, lease *store.Grant) (origin uint64, replace bool) {
+	if !lease.IsPlaceholder() { // the fill stores the first one
+		return row.Origin, false
+	}
 	own := tracking.OwnTags(row.Tags)
 	if own == nil {
 		return lease.Origin, false

@@ -26,7 +26,7 @@ type Answer struct {
 
 	// These fields describe a load.
 	Source    *base.Row          // the row from before the codec; nil unless the load has found one
-	Lost      []string           // the paths at which Row differs from Source
+	Exclusive bool               // its value cannot be copied, so only one caller may have it
 	Reads     *tracking.Recorder // nil unless dependencies are tracked
 	filled    <-chan struct{}    // closed once its fills have ended
 	unencoded bool               // see Purpose.skipsCodec

@@ -1,7 +1,6 @@
 package reading
 
 import (
-	"context"
 	"testing"
 	"time"
 
@@ -37,17 +36,6 @@ func TestFill_AnswerDescribesTheStoredEntry(t *testing.T) {
 
 		other := newFixture(t, w, Tagged)
 		other.is(other.get("k"), "v|red from redis, hit")
-	})
-}
-
-func TestFill_ReportsWhatTheCodecLoses(t *testing.T) {
-	type user struct {
-		Name     string
-		Password string `json:"-"`
-	}
-	Run(t, func(t *testing.T, w *World) {
-		f := newFixture(t, w, Loading(func(context.Context, string) (user, error) { return user{"a", "b"}, nil }))
-		Equal(t, "lost paths", len(f.get("k").Lost), 1)
 	})
 }
 
@@ -100,13 +88,13 @@ func TestFill_ResultThatIsNotStoredDecidesOnTheOldEntry(t *testing.T) {
 	}
 }
 
-func TestFill_ValueThatCannotBeEncodedIsStillReturned(t *testing.T) {
+func TestFill_ValueThatCannotBeEncodedStaysLocal(t *testing.T) {
 	Run(t, func(t *testing.T, w *World) {
 		f := newFixture(t, w, FailingEncode)
 		w.Write("k", "v")
 		f.is(f.get("k"), "v from loader, miss")
-		Equal(t, "the key is in Redis", f.inRedis("k"), false)
-		Equal(t, "warnings", f.Process.Logs.Count("failed to encode a value"), 1)
+		Equal(t, "Redis has a placeholder", f.Lookup("k").IsPlaceholder(), true)
+		Equal(t, "warnings", f.Process.Logs.Count("kept only in the local tier"), 1)
 	})
 }
 

@@ -63,6 +63,7 @@ func (fl *filler) answer(g *group, flights []*flight, run *loadRun, filled <-cha
 		a.suspect = g.Outer.LacksContext() && fl.foundNothing(a)
 
 		fill := fl.prepareFill(f, a, run, result)
+		a.Exclusive = fl.isExclusive(f, a)
 		fill = fl.route(&s, f, a, fill)
 		fl.limitAnswer(&s, f, a, fill)
 	}
@@ -80,6 +81,18 @@ func (fl *filler) answer(g *group, flights []*flight, run *loadRun, filled <-cha
 		}
 	}
 	return s.loadResults
+}
+
+// isExclusive reports whether the value that the callers of a load get cannot be copied.
+func (fl *filler) isExclusive(f *flight, a *Answer) bool {
+	if a.Err != nil || a.Stale || a.Why == base.WhyPrivate {
+		return false
+	}
+	returned := a.Row
+	if f.need.purpose.is(Trial, Shadow) {
+		returned = a.Source
+	}
+	return !fl.entries.CanShare(returned)
 }
 
 // route decides where the result of prepareFill goes. It returns the fill if either tier gets it, and otherwise nil.

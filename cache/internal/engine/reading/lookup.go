@@ -63,14 +63,17 @@ func (fi *Finder) readBatch(ctx context.Context, flights []*flight, options tier
 
 // acceptAll completes the flights for which the store has found a valid entry, and returns the others in a new slice.
 func (fi *Finder) acceptAll(ctx context.Context, flights []*flight, consistent bool) (rest []*flight) {
-	if fi.Kind.Placeholders {
-		return fi.acceptPlaceholders(ctx, flights)
+	if !fi.Kind.Placeholders {
+		fi.resolveTags(ctx, flights)
+		fi.verifyDependencies(ctx, flights, consistent)
 	}
-	fi.resolveTags(ctx, flights)
-	fi.verifyDependencies(ctx, flights, consistent)
 
 	for _, f := range flights {
-		if f.State == store.StateFound {
+		switch {
+		case f.State != store.StateFound:
+		case fi.Kind.Placeholders, f.IsPlaceholder():
+			fi.acceptPlaceholder(ctx, f)
+		default:
 			fi.accept(f)
 		}
 		if f.State != store.StateFound {
@@ -105,7 +108,7 @@ func (fi *Finder) verifyDependencies(ctx context.Context, flights []*flight, con
 	var entries []*store.Lookup
 	for _, f := range flights {
 		f.verified = tracking.Verified{}
-		encoded := f.State == store.StateFound && f.Entry == nil
+		encoded := f.State == store.StateFound && f.Entry == nil && !f.IsPlaceholder()
 		if !encoded || !fi.verifier.Applies(&f.Lookup) {
 			continue
 		}
@@ -228,23 +231,21 @@ func (fi *Finder) completeLocally(f *flight, row *base.Row) {
 	fi.flights.complete(f, LocalAnswer(row))
 }
 
-// acceptPlaceholders is acceptAll for placeholders. Each confirms the local value that belongs to it.
-func (fi *Finder) acceptPlaceholders(ctx context.Context, flights []*flight) (rest []*flight) {
-	for _, f := range flights {
-		if f.State == store.StateFound {
-			if row := fi.confirmedRow(ctx, f); row != nil {
-				fi.completeLocally(f, row)
-				continue
-			}
-			f.RejectPlaceholder()
-		}
-		rest = append(rest, f)
+// acceptPlaceholder is accept for a placeholder, which confirms the local value that belongs to it.
+func (fi *Finder) acceptPlaceholder(ctx context.Context, f *flight) {
+	if row := fi.confirmedRow(ctx, f); row != nil {
+		fi.completeLocally(f, row)
+	} else {
+		f.RejectPlaceholder()
 	}
-	return rest
 }
 
 // confirmedRow returns the local value that belongs to the placeholder that a flight has found, or nil.
 func (fi *Finder) confirmedRow(ctx context.Context, f *flight) *base.Row {
+	mustLoad := f.isRefresh() && f.group != nil // the probe of an audit has that purpose too, but no group
+	if mustLoad || !fi.Kind.HasLocal {
+		return nil
+	}
 	row := fi.tiers.Local.Get(f.Hash, f.Key)
 	if row == nil || row.Digest != entry.PlaceholderDigest(f.Origin(), row) {
 		return nil

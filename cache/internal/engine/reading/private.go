@@ -11,7 +11,7 @@ import (
 
 // This file keeps results from the callers that may not have them; see also package lookups.
 
-// ofAnotherCaller is the result of an op that has joined a private load. It never reaches the application.
+// ofAnotherCaller is the result of an op that has joined a private load, or one whose value cannot be copied. It never reaches the application.
 var ofAnotherCaller = new(Answer)
 
 // replaceUnsuitable loads the ops whose results do not suit the caller's context. That is known only now, because a load

@@ -87,7 +87,7 @@ func (r *Reader) needAfterProbe(op *Op, since servertime.Client) freshness {
 		need.unverified = true
 		need.bypassed = probe.DeletePending
 	}
-	if probe.State == store.StateLeased || r.Kind.Placeholders {
+	if probe.State == store.StateLeased || r.Kind.Placeholders || probe.IsPlaceholder() {
 		need.lease = probe.Holder()
 	}
 	return need
@@ -128,7 +128,7 @@ func (r *Reader) notCachedAnswer(ctx context.Context, f *flight, since servertim
 		return &Answer{Err: base.ErrUnavailable}
 	case ofNewerRelease && r.Kind.Authoritative:
 		return &Answer{Err: fmt.Errorf("%w: %w", base.ErrCodec, store.ErrNewer)}
-	case f.Unreadable && r.Kind.Denies:
+	case r.Finder.entries.IsFailure(&f.Lookup):
 		return &Answer{Err: base.ErrUnreadable}
 	}
 

@@ -100,7 +100,7 @@ func (r *Reader) await(ctx context.Context, p *Plan, own *group, ops []*Op, arri
 			op.Result = r.unshared.loadSeparately(ctx, p.Loader, op)
 			continue
 		}
-		if fromOther && a.Why == base.WhyPrivate {
+		if fromOther && (a.Why == base.WhyPrivate || a.Exclusive) {
 			op.Result = ofAnotherCaller
 			continue
 		}

@@ -96,6 +96,8 @@ func newStore(c *base.Cache, scope *validity.Scope, tier *local.Tier) store.Stor
 		Local:         tier,
 		Hash:          c.Keys.Hash,
 		ShapeName:     c.Values.ShapeName,
+		ShapeAlias:    c.Values.ShapeAlias,
+		Structure:     c.Values.Structure,
 		Schema:        p.Schema,
 		Tagged:        c.Kind.Tagged,
 		OnlyCopies:    c.Kind.OnlyCopies,
@@ -110,12 +112,12 @@ func newStore(c *base.Cache, scope *validity.Scope, tier *local.Tier) store.Stor
 		CompressAbove: p.CompressAbove,
 		MaxValueBytes: p.MaxValueBytes,
 	})
-	if !c.Kind.Placeholders {
+	if !c.Kind.Shared {
 		return s
 	}
 
 	life := max(p.TTL, p.NegativeTTL) + p.LoadTimeout
-	return store.WithPlaceholders(s, life, func() uint64 { return scope.TagStamp().Number })
+	return store.WithPlaceholders(s, c.Kind.Placeholders, life, func() uint64 { return scope.TagStamp().Number })
 }
 
 // longestLife returns how long the store may have an entry whose load begins now.

@@ -25,7 +25,7 @@ type Recorder struct {
 	positions map[readID]int    // in list.items
 	fills     []<-chan struct{} // of the inner entries
 
-	readLiveObject  bool              // an inner cache has placeholders, so the store does not know when its values expire
+	readLiveObject  bool              // an inner entry is a placeholder, so the store does not know when its value expires
 	liveObjectUntil servertime.Client // when the first of those does
 
 	problem error // why the result must not be stored
@@ -213,7 +213,8 @@ func (r *Recorder) addLocked(d dependency) {
 // limitLocked keeps the result of the load from outliving the local copy of an inner entry.
 func (r *Recorder) limitLocked(read *Read) {
 	r.list.until = min(r.list.until, read.LocalExpiry)
-	if !read.Inner.Kind.Placeholders {
+	isLocalValue := read.Row != nil && !read.Row.Negative && !read.Row.Decoded()
+	if !read.Inner.Kind.Placeholders && !isLocalValue {
 		return
 	}
 	if !r.readLiveObject || read.LocalExpiry < r.liveObjectUntil {

@@ -189,7 +189,7 @@ func (v *verification) compareEntry(c check) validity.Verdict {
 	expiredCounts := v.Stale && read.Stale && c.Digest != depend.NoEntry
 	var digest, origin uint64
 	switch {
-	case found && c.inner.Kind.Placeholders:
+	case found && c.inner.Kind.Placeholders, read.IsPlaceholder():
 		origin = read.Origin()
 		digest = depend.PlaceholderDigest(origin, c.Tags)
 	case found, expiredCounts:

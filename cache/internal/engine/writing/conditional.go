@@ -87,6 +87,7 @@ func failChanges(changes []*Change, err error) {
 var (
 	errContended   = fmt.Errorf("%w: other writes or unconfirmed invalidations kept the key busy", base.ErrNotKept)
 	errNotAdmitted = fmt.Errorf("%w: it is too large, or a hook has rejected it", base.ErrNotKept)
+	errLocalValue  = fmt.Errorf("%w: the key has a value that each process keeps in its local tier", base.ErrCodec)
 	errUnreadable  = unavailableError{errors.New("the key cannot be read, because Redis is unavailable or its invalidation is unconfirmed")}
 )
 
@@ -190,12 +191,15 @@ func (c *Change) expire(condition Condition) {
 
 // encode gives the swap of a change its entry, or finishes the change.
 func (s *Swapper) encode(condition Condition, c *Change, row *base.Row) {
-	fill, _, err := s.entries.Encode(row)
-	if err != nil {
+	fill, err := s.entries.EncodeWritten(row)
+	switch {
+	case err != nil:
 		c.fail(err)
-		return
+	case fill.LocalOnly: // only a load or a write with a lease stores a placeholder
+		c.decline()
+	default:
+		s.admit(condition, c, fill)
 	}
-	s.admit(condition, c, fill)
 }
 
 // admit is encode for a value that needs no encoding.

@@ -163,7 +163,7 @@ func TestChange_FailsWithTheReason(t *testing.T) {
 	}{
 		"a closed cache":      {WithoutLoader, "v", (*fixture).SetStopped, base.ErrClosed},
 		"an outage":           {WithoutLoader, "v", func(f *fixture) { f.w.Down() }, base.ErrUnavailable},
-		"a failing codec":     {FailingEncode, "v", func(*fixture) {}, base.ErrCodec},
+		"a failing codec":     {func(s *Setup) { WithoutLoader(s); FailingEncode(s) }, "v", func(*fixture) {}, base.ErrCodec},
 		"a failing tag hook":  {Tagged, "v|", func(*fixture) {}, errNotAdmitted},
 		"a large value":       {WithoutLoader, TooLarge, func(*fixture) {}, errNotAdmitted},
 		"a newer release":     {WithoutLoader, "v", func(f *fixture) { f.w.Cache(WithSchema(1)).Put("k", "v") }, store.ErrNewer},

@@ -76,7 +76,7 @@ func (wr *Writer) writeAll(ctx context.Context, ops []setOp, writes []*write) {
 	renewal := wr.begin(ctx, writes...)
 	defer wr.end(renewal, writes...)
 	for _, op := range ops {
-		op.write.fill, _, op.write.err = wr.entries.Encode(op.row)
+		op.write.fill, op.write.err = wr.entries.EncodeWritten(op.row)
 	}
 	wr.send(ctx, writes...)
 }

@@ -59,11 +59,11 @@ func (wr *Writer) Update(ctx context.Context, row *base.Row, commit func(context
 		return row, nil
 	}
 
-	w.fill, _, err = wr.entries.Encode(row)
+	w.fill, err = wr.entries.EncodeWritten(row)
 	if err != nil {
 		return row, err
 	}
-	wr.entries.SetLookups(&w.fill, wr.Lookups.OfWrites()) // Encode omits them in a cache without a loader
+	wr.entries.SetLookups(&w.fill, wr.Lookups.OfWrites()) // EncodeWritten omits them in a cache without a loader
 	wr.send(ctx, w)
 	return w.fill.Entry, w.err
 }

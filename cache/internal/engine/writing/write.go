@@ -4,7 +4,7 @@
 // Update (update.go) take the same steps:
 //
 //	begin    evicts the local copy, and takes the lease
-//	Encode   turns the value into a fill; see package entry
+//	encode   turns the value into a fill; see package entry
 //	send     checks the fill (prepare), stores it under the lease, which notifies the other processes, and keeps a
 //	         local copy (finish); it evicts the old copy before and after (design rule 1)
 //
@@ -183,7 +183,7 @@ func (wr *Writer) prepare(w *write) bool {
 	row.Origin = w.Granted.NewOrigin()
 	row.Stamp = w.Stamp
 	row.Original = wr.tiers.HoldsOriginals()
-	if wr.Kind.Placeholders {
+	if wr.entries.NeedsPlaceholder(&w.fill) {
 		row.Digest = entry.PlaceholderDigest(row.Origin, row)
 	} else {
 		row.Digest = wr.entries.Digest(&w.fill, false)

@@ -13,7 +13,7 @@ import (
 )
 
 // For example, encoding/json encodes a struct that embeds a time.Time as only that time.
-func TestCodec_DroppedFieldsAreLoggedOnce(t *testing.T) {
+func TestCodec_ChangedFieldsAreLoggedOnce(t *testing.T) {
 	type order struct {
 		time.Time
 		Total int
@@ -25,15 +25,12 @@ func TestCodec_DroppedFieldsAreLoggedOnce(t *testing.T) {
 	orders, err := cache.New(i.Client, "order", load, cache.Policy{TTL: time.Minute})
 	MustDo(t, err)
 	for _, key := range []string{"a", "b"} {
-		if v, err := orders.Get(t.Context(), key); v.Total != 0 || v.IsZero() || err != nil {
+		if v, err := orders.Get(t.Context(), key); v.Total != 5 || v.IsZero() || err != nil {
 			t.Errorf("%s: %+v, %v", key, v, err)
 		}
 	}
-	if n := log.Count("lost=.Total"); n != 1 {
-		t.Errorf("%d lines name the lost field", n)
-	}
-	if n := log.Count("loses part"); n != 1 {
-		t.Errorf("%d lines about lost fields", n)
+	if log.Count("it changes .Total") != 1 || log.Count("only in the local tier") != 1 {
+		t.Errorf("want one line that names the field, got %s", &log)
 	}
 }
 

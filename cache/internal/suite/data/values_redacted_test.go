@@ -71,6 +71,7 @@ func TestRedaction_CodecFailures(t *testing.T) {
 				load := func(context.Context, int) (quoting, error) { return value, nil }
 				c := MustNew(t, client, "rows", cache.Single(load), cache.Policy{TTL: time.Hour})
 				_, getErr := c.Get(ctx, 1)
+				c = MustNew[int, quoting](t, client, "values", nil, cache.Policy{TTL: time.Hour}) // it cannot keep them locally
 				_, updateErr := c.Update(ctx, 2, func(context.Context) (quoting, error) { return value, nil })
 				_, addErr := c.Add(ctx, 3, value)
 				writeErrs := []error{updateErr, addErr, c.Set(ctx, 4, value), c.SetMany(ctx, map[int]quoting{5: value})}

@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"math"
 	"reflect"
+	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -29,11 +31,11 @@ func counting[V any](v V) (cache.Loader[string, V], *atomic.Int32) {
 	}, calls
 }
 
-// throughTheTiers loads a value once, and checks that every tier of every instance returns want.
-func throughTheTiers[V any](value V, want V) func(*testing.T) {
+// sameValue loads a value once, and checks that every tier of every instance returns it.
+func sameValue[V any](want V) func(*testing.T) {
 	return func(t *testing.T) {
 		namespace, policy := NewNamespace(t), cache.Policy{TTL: time.Minute}
-		load, calls := counting(value)
+		load, calls := counting(want)
 		inA, inB := OpenPeer(t, namespace), OpenPeer(t, namespace)
 		a, b := NewCache(t, inA, load, policy), NewCache(t, inB, load, policy)
 		check := func(what string, c *cache.Cache[string, V], key string, tier cache.Tier) {
@@ -60,12 +62,12 @@ func throughTheTiers[V any](value V, want V) func(*testing.T) {
 			t.Errorf("%d loads, want 1", n)
 		}
 
-		if err := a.Set(t.Context(), "set", value); err != nil {
+		if err := a.Set(t.Context(), "set", want); err != nil {
 			t.Fatal(err)
 		}
 		check("set", a, "set", cache.TierLocal)
 		check("set, on B", b, "set", cache.TierRedis)
-		if got, err := a.Update(t.Context(), "updated", func(context.Context) (V, error) { return value, nil }); err != nil || !reflect.DeepEqual(got, want) {
+		if got, err := a.Update(t.Context(), "updated", func(context.Context) (V, error) { return want, nil }); err != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("updated: %#v, %v; want %#v", got, err, want)
 		}
 		check("updated", a, "updated", cache.TierLocal)
@@ -75,9 +77,6 @@ func throughTheTiers[V any](value V, want V) func(*testing.T) {
 		}
 	}
 }
-
-// sameValue is throughTheTiers for a value that round-trips unchanged.
-func sameValue[V any](value V) func(*testing.T) { return throughTheTiers(value, value) }
 
 // An empty string, nil or zero must not be mistaken for a miss in either tier. Each type takes seconds to
 // compile, so one type represents all that share a code path.
@@ -147,8 +146,7 @@ func caseExpiring(t *testing.T) {
 	}
 }
 
-// Encoding can alter a value, for example by rounding a 64-bit ID. A cache hit must return the same value as
-// the first call.
+// Encoding can alter a value, for example by rounding a 64-bit ID. Every read must return what the loader has.
 func TestValues_RoundTripUnchanged(t *testing.T) {
 	const id = 4244637855813302974 // float64 would make it 4244637855813303296
 	type user struct {
@@ -159,33 +157,60 @@ func TestValues_RoundTripUnchanged(t *testing.T) {
 	zoned := time.Date(2026, 3, 29, 1, 59, 59, 123456789, time.FixedZone("", 5*3600+45*60))
 
 	t.Run("int64", sameValue(int64(id)))
-	t.Run("any of int64", throughTheTiers[any](int64(id), json.Number("4244637855813302974")))
-	t.Run("any of uint64", throughTheTiers[any](uint64(math.MaxUint64), json.Number("18446744073709551615")))
-	t.Run("any of a map", throughTheTiers[any](map[string]any{"id": int64(id)}, map[string]any{"id": json.Number("4244637855813302974")}))
-	t.Run("map of any", throughTheTiers(
-		map[string]any{"id": int64(id), "in": []any{uint64(math.MaxUint64), "text", true, nil, 0.1}},
-		map[string]any{"id": json.Number("4244637855813302974"), "in": []any{json.Number("18446744073709551615"), "text", true, nil, json.Number("0.1")}},
-	))
-	t.Run("struct with any", throughTheTiers(user{id, int64(id), "dropped"}, user{id, json.Number("4244637855813302974"), ""}))
-	t.Run("pointer to a struct with any", throughTheTiers(&user{ID: id, Any: int64(id)}, &user{ID: id, Any: json.Number("4244637855813302974")}))
-	t.Run("any of a struct", throughTheTiers[any](user{ID: id, Any: "x"}, map[string]any{"ID": json.Number("4244637855813302974"), "Any": "x"}))
+	t.Run("any of a number", sameValue[any](json.Number("18446744073709551615")))
+	t.Run("JSON column", sameValue(map[string]any{"price": 19.0, "in": []any{"text", true, nil, 0.1}}))
+	t.Run("pointer to a struct with any", sameValue(&user{ID: id, Any: 1.5}))
 	t.Run("time", sameValue(zoned))
-	t.Run("any of a time", throughTheTiers[any](zoned, "2026-03-29T01:59:59.123456789+05:45"))
 	t.Run("bytes", sameValue([]byte("\x00\xff\xfe {\"id\":1}")))
-	t.Run("any of bytes", throughTheTiers[any]([]byte("\xff"), "/w=="))
 	t.Run("string that is not UTF-8", sameValue("caf\xe9\x00"))
 	t.Run("string with replacement character", sameValue([]string{"\ufffd", `\ufffd`, `\\ufffd`, "<&>\u2028"}))
 
-	t.Run("infinity in any", refusedValue[any](math.Inf(1), func(v any) bool { return v == math.Inf(1) }))
-	t.Run("NaN in a map", refusedValue(map[string]any{"x": math.NaN()}, func(v map[string]any) bool { return math.IsNaN(v["x"].(float64)) }))
-	t.Run("not UTF-8 in a slice", refusedValue([]string{"caf\xe9"}, func(v []string) bool { return v[0] == "caf\xe9" }))
-	t.Run("not UTF-8 next to an escape", refusedValue([]string{`\`, "\xe9"}, func(v []string) bool { return v[1] == "\xe9" }))
-	t.Run("not UTF-8 in any", refusedValue[any]("caf\xe9", func(v any) bool { return v == "caf\xe9" }))
-	t.Run("not UTF-8 in a map's key", refusedValue(map[string]any{"\xff": 1}, func(v map[string]any) bool { return v["\xff"] == 1 }))
+	t.Run("hidden field", localValue(&user{ID: id, Secret: "hash"}))
+	t.Run("any of int64", localValue[any](int64(id)))
+	t.Run("any of a struct", localValue[any](user{ID: id, Any: "x"}))
+	t.Run("any of a time", localValue[any](zoned))
+	t.Run("any of bytes", localValue[any]([]byte("\xff")))
+	t.Run("infinity in any", localValue[any](math.Inf(1)))
+	t.Run("not UTF-8 in a slice", localValue([]string{"caf\xe9"}))
+	t.Run("not UTF-8 in a map's key", localValue(map[string]any{"\xff": 1}))
 	t.Run("channel in any", refusedValue[any](make(chan int), func(v any) bool { return v != nil }))
 }
 
-// refusedValue checks that a value which the codec cannot represent is returned as loaded and not cached.
+// localValue checks that each instance loads a value which the codec would change, and keeps it until it is invalidated.
+func localValue[V any](value V) func(*testing.T) {
+	return func(t *testing.T) {
+		namespace, policy := NewNamespace(t), cache.Policy{TTL: time.Minute}
+		load, _ := counting(value)
+		inA, inB := OpenPeer(t, namespace), OpenPeer(t, namespace)
+		a, b := NewCache(t, inA, load, policy), NewCache(t, inB, load, policy)
+		check := func(ctx context.Context, c *cache.Cache[string, V], key string, tier cache.Tier) {
+			t.Helper()
+			r, err := c.GetResult(ctx, key)
+			if err != nil || r.Tier != tier || !reflect.DeepEqual(r.Value, value) {
+				t.Errorf("%#v from %v, %v; want %#v from %v", r.Value, r.Tier, err, value, tier)
+			}
+			AwaitIdle(t, c.Client())
+		}
+		ctx, consistent := t.Context(), cache.Consistent(t.Context())
+		check(ctx, a, "k", cache.TierLoader)
+		check(ctx, b, "k", cache.TierLoader)
+		for _, c := range []*cache.Cache[string, V]{a, b} {
+			check(ctx, c, "k", cache.TierLocal)
+			check(consistent, c, "k", cache.TierLocal)
+		}
+		MustDo(t, a.Invalidate(ctx, "k"))
+		check(consistent, b, "k", cache.TierLoader)
+
+		MustDo(t, a.Set(ctx, "set", value))
+		check(consistent, a, "set", cache.TierLocal)
+		check(ctx, b, "set", cache.TierLoader)
+		if found := inA.Client.Check(ctx); len(slices.DeleteFunc(found, func(f cache.Finding) bool { return !strings.Contains(f.What, "cannot store") })) != 1 {
+			t.Errorf("want one finding, got %v", found)
+		}
+	}
+}
+
+// refusedValue checks that a value which can be neither encoded nor copied is returned as loaded and not cached.
 func refusedValue[V any](value V, same func(V) bool) func(*testing.T) {
 	return func(t *testing.T) {
 		namespace := NewNamespace(t)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -21,9 +22,8 @@ type meeting struct {
 var inUTC = cache.NewCodec[meeting]("utc", func(m *meeting) ([]byte, error) { return json.Marshal(meeting{At: m.At.UTC()}) },
 	func(data []byte, m *meeting) error { return json.Unmarshal(data, m) })
 
-// TestAudit_ComparesWithTheLoadersOriginal checks that audits see what the codec changes. Comparing two decoded copies
-// would approve a cache whose callers get other values than before.
-func TestAudit_ComparesWithTheLoadersOriginal(t *testing.T) {
+// An audit must find a value that stays in the local tier equal to its source, and must not count a transient field.
+func TestAudit_AcceptsAValueThatTheCodecWouldChange(t *testing.T) {
 	tokyo := time.Date(2026, 1, 2, 15, 34, 0, 0, time.FixedZone("", 9*60*60))
 	always := func(_, _ meeting) bool { return true }
 	for name, c := range map[string]struct {
@@ -47,16 +47,10 @@ func TestAudit_ComparesWithTheLoadersOriginal(t *testing.T) {
 						Must(meetings.Get(t.Context(), 1))
 						time.Sleep(time.Second)
 					}
-					if c.fields == nil {
-						WantAudits(t, meetings, AuditCounts{Matches: 1})
-						return
-					}
-					WantAudits(t, meetings, AuditCounts{Mismatches: 1})
-					if m := meetings.Mismatches(); len(m) != 1 || m[0].Kind != cache.MismatchCodec || !slices.Equal(m[0].Fields, c.fields) || m[0].Invalidated {
-						t.Errorf("mismatches: %+v", m)
-					}
-					if found := client.Check(t.Context()); len(found) != 1 {
-						t.Errorf("findings: %v, want only the codec's", found)
+					WantAudits(t, meetings, AuditCounts{Matches: 1})
+					found := client.Check(t.Context())
+					if len(found) != len(c.fields) || len(found) > 0 && !strings.HasSuffix(found[0].What, "changes "+c.fields[0]) {
+						t.Errorf("findings: %v, want only %q", found, c.fields)
 					}
 				})
 			})

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/go-nearside/nearside/cache/internal/deepcopy"
+	"github.com/go-nearside/nearside/internal/deepcopy"
 )
 
 type record struct {
@@ -37,11 +37,11 @@ var copier = deepcopy.NewCopier()
 
 func copyOf[T any](t *testing.T, v T) T {
 	t.Helper()
-	source, err := copier.New(v)
+	copied, err := deepcopy.For[T]().Copy(&v)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return copier.Copy(source).(T)
+	return copied
 }
 
 func TestCopy_IsEqualAndIndependent(t *testing.T) {
@@ -60,7 +60,6 @@ func TestCopy_IsEqualAndIndependent(t *testing.T) {
 	}
 }
 
-// go-clone ends the process on a cycle that it does not expect.
 func TestCopy_KeepsCyclesAndAliases(t *testing.T) {
 	pointers := newRecord()
 	pointers.parent = pointers
@@ -84,17 +83,19 @@ func TestCopy_KeepsCyclesAndAliases(t *testing.T) {
 }
 
 func TestNew_RefusesWhatWouldChange(t *testing.T) {
+	var chain *record
+	for range 20_000 {
+		chain = &record{parent: chain}
+	}
 	for want, value := range map[string]any{
-		".F is a function":          struct{ F func() }{},
-		".c[] is a channel":         struct{ c []chan int }{c: nil},
+		".F is a function":          struct{ F func() }{func() {}},
+		".c[] is a channel":         struct{ c []chan int }{c: []chan int{nil, make(chan int)}},
 		".Mutex is for synchroniza": &struct{ sync.Mutex }{},
-		".Err is an error":          struct{ Err error }{},
-		".DB.":                      struct{ DB *sql.DB }{},
-		"has a clone tag": struct {
-			N int `clone:"skip"`
-		}{},
-		"in *errors.errorString":   []any{io.EOF},
-		"in func(), the value is ": &record{extra: map[string]any{"f": func() {}}},
+		".Err is an error":          struct{ Err error }{io.EOF},
+		".DB.":                      struct{ DB *sql.DB }{new(sql.DB)},
+		"has a chain of more":       chain,
+		"[] is an error":            []any{io.EOF},
+		".extra[] is a function":    &record{extra: map[string]any{"f": func() {}}},
 	} {
 		if _, err := copier.New(value); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%T: got %v, want %q", value, err, want)
@@ -108,13 +109,37 @@ func TestCopy_DoesNotMultiplySpareCapacity(t *testing.T) {
 	if c := copyOf(t, [][]record{records[:1], records[1:2]}); cap(c[0]) != 1 {
 		t.Errorf("the capacity is %d", cap(c[0]))
 	}
-	numbers := make([]int64, 1000)
-	var parts [][]int64
-	for i := range numbers {
-		parts = append(parts, numbers[i:i+1])
+	if c := copyOf(t, make([]int64, 0, 1000)); cap(c) != 0 || c == nil {
+		t.Errorf("an empty slice has the capacity %d, or is nil", cap(c))
 	}
-	if _, err := copier.New(parts); err == nil {
-		t.Error("the parts were copied with their capacity")
+}
+
+func TestFor_IsNilWithoutReferences(t *testing.T) {
+	type flat struct {
+		Name string
+		At   sql.NullTime
+		IP   netip.Addr
+		IDs  [2][16]byte
 	}
-	copyOf(t, make([]byte, 2<<20, 4<<20)) // as append leaves it
+	if deepcopy.For[flat]() != nil || deepcopy.For[[1]*int]() == nil {
+		t.Error("want a copier only for the pointers")
+	}
+}
+
+func TestDropping_OmitsOnlyTransientFieldsThatJSONOmits(t *testing.T) {
+	type node struct {
+		log    func()
+		Memo   int `json:"-" nearside:"transient"`
+		Views  int `nearside:"transient"`
+		secret string
+		Edges  []*node
+	}
+	v := node{log: func() {}, Memo: 1, Views: 2, secret: "a", Edges: []*node{{log: func() {}, Memo: 3, secret: "b"}}}
+	original := v.Edges[0]
+	if err := deepcopy.Dropping(reflect.TypeFor[node](), []string{".log", ".Edges[].log"})(reflect.ValueOf(&v).Elem()); err != nil {
+		t.Fatal(err)
+	}
+	if want := (node{Views: 2, secret: "a", Edges: []*node{{secret: "b"}}}); !reflect.DeepEqual(v, want) || original.Memo != 3 {
+		t.Errorf("got %+v, want %+v; the original is %+v", v, want, original)
+	}
 }

@@ -4,7 +4,7 @@ import (
 	"encoding/json"
 	"math"
 	"math/big"
-	"strings"
+	"reflect"
 	"testing"
 	"time"
 )
@@ -77,7 +77,11 @@ func after[V any](t *testing.T, v V) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return strings.Join(new(Losses[V]).Compare(v, back), " ")
+	return lostPaths(v, back)
+}
+
+func changesOf[V any](before, after V, transient ...string) Changes {
+	return Compare(reflect.ValueOf(&before).Elem(), reflect.ValueOf(&after).Elem(), transient)
 }
 
 // quantity is stored as a whole number, so that equal values can have different fields.
@@ -101,8 +105,7 @@ func TestLosses_IgnoredPaths(t *testing.T) {
 		Row  inner
 		Rows []inner
 	}
-	losses := Losses[outer]{LossDetector{Ignored: []string{".Row", ".Rows[].A"}}}
-	if got := losses.Compare(outer{inner{1, 1}, []inner{{1, 1}}}, outer{Rows: []inner{{}}}); len(got) != 1 || got[0] != ".Rows[].B" {
+	if got := changesOf(outer{inner{1, 1}, []inner{{1, 1}}}, outer{Rows: []inner{{}}}, ".Row", ".Rows[].A").All; len(got) != 1 || got[0] != ".Rows[].B" {
 		t.Errorf("reported %q, want .Rows[].B", got)
 	}
 }

@@ -1,40 +1,75 @@
 package codec
 
 import (
-	"bytes"
 	"encoding/json"
 	"reflect"
 	"strconv"
 	"strings"
-	"time"
+	"unicode/utf8"
 )
 
-func equalBytes(a, b reflect.Value) bool {
-	if a.Kind() == reflect.Slice {
-		return bytes.Equal(a.Bytes(), b.Bytes())
+// A value that has no other source is stored despite a difference, unless that is a loss. This file tells which it is.
+
+// isLoss reports whether the difference between two values of one type loses data. normalized is true within a type that has its
+// own encoding, which may change its contents but not drop them.
+func isLoss(before, after reflect.Value, normalized bool) bool {
+	switch kind := before.Kind(); {
+	case Empty(before):
+		return false
+	case kind == reflect.Interface: // after may be empty: json.Number("0") can become 0.0
+		return !sameContent(before.Elem(), after.Elem(), 0)
+	case isBytes(before.Type()) && hasCustomEncoding(before.Type()): // such as json.RawMessage, which is reformatted
+		return Empty(after) && string(bytesOf(before)) != "null"
+	case Empty(after):
+		return true
+	case kind == reflect.String:
+		return !normalized || !utf8.ValidString(before.String())
+	case isBytes(before.Type()):
+		return !normalized || replacesText(bytesOf(before), bytesOf(after))
+	case kind == reflect.Slice:
+		return after.Len() < before.Len()
+	case kind == reflect.Map:
+		return !normalized || after.Len() < before.Len() || hasInvalidKey(before)
 	}
-	return a.Equal(b)
+	return !normalized
 }
+
+// replacesText reports whether bytes were written as text, in which JSON replaces invalid UTF-8.
+func replacesText(before, after []byte) bool { return !utf8.Valid(before) && utf8.Valid(after) }
+
+func hasInvalidKey(m reflect.Value) bool {
+	for key := range m.Seq() {
+		if key.Kind() == reflect.String && !utf8.ValidString(key.String()) {
+			return true
+		}
+	}
+	return false
+}
+
+// maxContentDepth ends the comparison of a cycle.
+const maxContentDepth = 64
 
 // sameContent reports whether the value of an interface survived a change of its dynamic type. JSON does
 // not record that type: numbers, text, lists and maps keep their meaning, but bytes and times come back
 // as text, and structs as maps.
 func sameContent(before, after reflect.Value, depth int) bool {
-	for ; depth < maxDepth && (before.Kind() == reflect.Pointer || before.Kind() == reflect.Interface); depth++ {
+	for ; depth < maxContentDepth && (before.Kind() == reflect.Pointer || before.Kind() == reflect.Interface); depth++ {
 		before = before.Elem()
 	}
 	if after.Kind() == reflect.Interface {
 		after = after.Elem()
 	}
 	switch kind := before.Kind(); {
-	case !before.IsValid() || depth >= maxDepth:
+	case !before.IsValid() || depth >= maxContentDepth:
 		return true
 	case !after.IsValid():
 		return Empty(before)
 	case isNumber(before) || isNumber(after):
 		return isNumber(before) && isNumber(after) && sameNumber(before, after)
 	case before.Type() == timeType && after.Type() == timeType:
-		return !changesOffset(before, after)
+		return !changesOffset(timeOf(before), timeOf(after))
+	case kind == reflect.String:
+		return after.Kind() == reflect.String && before.String() == after.String()
 	case before.Type() == after.Type() && kind != reflect.Slice && kind != reflect.Map:
 		return true
 	case kind == reflect.Slice, kind == reflect.Array:
@@ -105,62 +140,4 @@ func decimal(number reflect.Value) string {
 		return strconv.FormatFloat(number.Float(), 'g', -1, number.Type().Bits())
 	}
 	return number.String()
-}
-
-var timeType = reflect.TypeFor[time.Time]()
-
-// changesOffset reports whether two times are the same instant with different offsets from UTC, so that they have
-// different clock times, and possibly different dates.
-func changesOffset(before, after reflect.Value) bool {
-	if !before.CanInterface() {
-		return false
-	}
-	x := timeOf(before)
-	y := timeOf(after)
-	_, offsetX := x.Zone()
-	_, offsetY := y.Zone()
-	return offsetX != offsetY && x.Equal(y) && !x.IsZero()
-}
-
-func timeOf(v reflect.Value) time.Time {
-	if v.Type() != timeType {
-		v = v.Convert(timeType)
-	}
-	t, _ := reflect.TypeAssert[time.Time](v)
-	return t
-}
-
-// equalMethod returns a function that calls Equal or Cmp, if t has one that takes its own type.
-func equalMethod(t reflect.Type) func(a, b reflect.Value) bool {
-	if t == timeType { // common enough to avoid the cost of a reflective call
-		return func(a, b reflect.Value) bool { return timeOf(a).Equal(timeOf(b)) }
-	}
-	// The names are constants, because the linker would otherwise retain every method of the program.
-	m, ok := reflect.PointerTo(t).MethodByName("Equal")
-	result := reflect.Bool
-	if !ok {
-		m, ok = reflect.PointerTo(t).MethodByName("Cmp")
-		result = reflect.Int
-	}
-	if !ok || m.Type.NumIn() != 2 || m.Type.NumOut() != 1 || m.Type.Out(0).Kind() != result {
-		return nil
-	}
-	other := m.Type.In(1)
-	if other != t && other != reflect.PointerTo(t) {
-		return nil
-	}
-	return func(a, b reflect.Value) bool {
-		if other != t {
-			b = addressOfCopy(b)
-		}
-		got := m.Func.Call([]reflect.Value{addressOfCopy(a), b})[0] // on a copy, because some Cmp methods modify their receiver
-		return got.IsZero() == (result == reflect.Int)
-	}
-}
-
-// addressOfCopy returns a pointer to a copy of v, which has all methods of its type.
-func addressOfCopy(v reflect.Value) reflect.Value {
-	p := reflect.New(v.Type())
-	p.Elem().Set(v)
-	return p
 }

@@ -5,7 +5,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/go-nearside/nearside/cache/internal/deepcopy"
+	"github.com/go-nearside/nearside/internal/deepcopy"
 )
 
 type cloner interface{ clone() cloner }
@@ -68,7 +68,11 @@ func TestCopy_PassesEachPartWithAFuncToIt(t *testing.T) {
 			t.Fatal(err)
 		}
 		for range 2 {
-			got := copier.Copy(source).(*whole)
+			copied, err := copier.Copy(source)
+			if err != nil {
+				t.Fatal(err)
+			}
+			got := copied.(*whole)
 			if !reflect.DeepEqual(got, original) || aliased && (got.same != got.first || got.parent != got) {
 				t.Fatalf("got %+v, want %+v", got, original)
 			}

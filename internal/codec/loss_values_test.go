@@ -10,7 +10,7 @@ import (
 )
 
 func lostPaths[V any](before, after V) string {
-	return strings.Join(new(Losses[V]).Compare(before, after), " ")
+	return strings.Join(changesOf(before, after).Lost, " ")
 }
 
 // TestLosses_NumbersAreComparedByValue covers types such as GORM's JSONMap, which scan json.Number but decode float64.

@@ -1,0 +1,152 @@
+package codec
+
+import (
+	"reflect"
+	"unsafe"
+)
+
+// walker visits the parts of a value that an encoder follows.
+type walker struct {
+	tagKey string // a field whose tag has "-" for it is omitted
+	// visit gets each time and byte slice, and the other scalars that are in interfaces. It may be nil.
+	visit func(leaf reflect.Value, at place) (changed bool)
+
+	open map[reference]bool // those that lead to the present part, from trackedDepth on
+	err  error
+}
+
+// place describes where a part of a value is.
+type place struct {
+	path        pathHash
+	depth       int
+	inInterface bool
+	isDynamic   bool // it is the value of an interface itself
+}
+
+// pathHash is the hash of the names of the fields that lead to a part. It is stored in notes.
+type pathHash uint16
+
+func (h pathHash) field(name string) pathHash {
+	for i := range len(name) {
+		h = h*31 + pathHash(name[i])
+	}
+	return h*31 + '.'
+}
+
+type reference struct {
+	to     unsafe.Pointer
+	of     reflect.Type
+	length int
+}
+
+// referenceTo identifies a pointer, slice or map.
+func referenceTo(v reflect.Value) reference {
+	r := reference{to: v.UnsafePointer(), of: v.Type()}
+	if v.Kind() == reflect.Slice {
+		r.length = v.Len()
+	}
+	return r
+}
+
+const (
+	// MaxDepth is the longest chain of pointers, slices, maps and interfaces that is encoded or copied. Both are recursive, and a
+	// stack overflow ends the process.
+	MaxDepth = 10_000
+	// trackedDepth spares ordinary values the search for cycles.
+	trackedDepth = 32
+
+	errCycle = Error("the value refers to itself, or is nested too deeply")
+)
+
+// CheckAcyclic fails if an encoder would never finish a value, unless it omits the fields whose tag for its name is "-".
+func CheckAcyclic(v reflect.Value, codecName string) error {
+	w := walker{tagKey: codecName}
+	w.walk(v, place{})
+	return w.err
+}
+
+// walk reports whether visit has changed a part of v.
+func (w *walker) walk(v reflect.Value, at place) (changed bool) {
+	kind := v.Kind()
+	switch {
+	case w.err != nil, isScalar(kind) && !at.inInterface:
+		return false
+	case isScalar(kind), isBytes(v.Type()), kind == reflect.Struct && describe(v.Type()).isTime:
+		return w.visit != nil && v.CanInterface() && kind != reflect.Array && w.visit(v, at)
+	}
+
+	at.isDynamic = false
+	switch {
+	case kind == reflect.Struct:
+		return w.walkFields(v, at)
+	case kind == reflect.Array:
+		return w.walkElements(v, at)
+	case v.IsNil():
+		return false
+	}
+
+	at.depth++
+	if at.depth > trackedDepth && kind != reflect.Interface {
+		r := referenceTo(v)
+		if w.open[r] || at.depth > MaxDepth {
+			w.err = errCycle
+			return false
+		}
+		if w.open == nil {
+			w.open = map[reference]bool{}
+		}
+		w.open[r] = true
+		defer delete(w.open, r)
+	}
+	switch kind {
+	case reflect.Interface:
+		at.inInterface = true
+		at.isDynamic = true
+		return w.walk(v.Elem(), at)
+	case reflect.Pointer:
+		return w.walk(v.Elem(), at)
+	case reflect.Slice:
+		return w.walkElements(v, at)
+	}
+	return w.walkEntries(v, at)
+}
+
+func (w *walker) walkFields(v reflect.Value, at place) (changed bool) {
+	for _, f := range describe(v.Type()).fields {
+		skipped := isScalar(f.Type.Kind()) && !at.inInterface
+		if skipped || !isEncoded(f.StructField, w.tagKey) {
+			continue
+		}
+		inner := at
+		inner.path = at.path.field(f.Name)
+		changed = w.walk(v.Field(f.Index[0]), inner) || changed
+	}
+	return changed
+}
+
+func (w *walker) walkElements(list reflect.Value, at place) (changed bool) {
+	if isScalar(list.Type().Elem().Kind()) && !at.inInterface {
+		return false
+	}
+	for i := range list.Len() {
+		changed = w.walk(list.Index(i), at) || changed
+	}
+	return changed
+}
+
+// walkEntries visits the values of a map, which can only be changed through a copy.
+func (w *walker) walkEntries(m reflect.Value, at place) (changed bool) {
+	skipped := isScalar(m.Type().Elem().Kind()) && !at.inInterface
+	if skipped || !m.CanInterface() {
+		return false
+	}
+	element := reflect.New(m.Type().Elem()).Elem()
+	for entry := m.MapRange(); entry.Next(); {
+		element.SetIterValue(entry)
+		if w.walk(element, at) {
+			m.SetMapIndex(entry.Key(), element)
+			changed = true
+		}
+	}
+	return changed
+}
