@@ -3,6 +3,7 @@ package lock_test
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"runtime"
 	"slices"
 	"sync"
@@ -82,6 +83,41 @@ func TestFlight_RunsOnceAcrossProcesses(t *testing.T) {
 		t.Logf("%s: %d runs; p50 %v, last %v", name, runs.Load(), took[len(took)/2], took[len(took)-1])
 		if runs.Load() != 1 {
 			t.Errorf("%d runs", runs.Load())
+		}
+	}
+}
+
+// Another process runs the function itself instead of getting a result without its hidden field.
+func TestFlight_EveryCallerGetsAnEqualPrivateResult(t *testing.T) {
+	type user struct {
+		Roles []string
+		Hash  string `json:"-"`
+	}
+	for hash, wantRuns := range map[string]int64{"": 1, "secret": 2} {
+		server := redistest.Shared(t)
+		options := lock.Options{Namespace: server.Prefix(t), Budget: 5 * time.Second, Logger: slog.New(slog.DiscardHandler)}
+		lockers := []*lock.Locker{newLocker(t, server.Client(t), options), newLocker(t, server.Client(t), options)}
+		var runs atomic.Int64
+		original := user{[]string{"admin"}, hash}
+		run := func(context.Context) (user, error) {
+			runs.Add(1)
+			redistest.Eventually(t, "the other process waits", func() bool { return lockers[0].Stats().Busy+lockers[1].Stats().Busy > 0 })
+			return original, nil
+		}
+		var all sync.WaitGroup
+		for _, l := range lockers {
+			f, err := lock.NewFlight[user](l)
+			is(t, err, nil)
+			all.Go(func() {
+				got, err := f.Do(t.Context(), "user", run)
+				if err != nil || got.Hash != hash || got.Roles[0] != "admin" || &got.Roles[0] == &original.Roles[0] {
+					t.Errorf("got %+v, %v, want a copy of %+v", got, err, original)
+				}
+			})
+		}
+		all.Wait()
+		if runs.Load() != wantRuns {
+			t.Errorf("%d runs, want %d", runs.Load(), wantRuns)
 		}
 	}
 }

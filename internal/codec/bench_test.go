@@ -1,7 +1,6 @@
 package codec
 
 import (
-	"encoding/json"
 	"testing"
 	"time"
 )
@@ -25,19 +24,9 @@ func BenchmarkDecodeJSON(b *testing.B) {
 	if err != nil {
 		b.Fatal(err)
 	}
-	for name, decode := range map[string]func([]byte) (product, error){
-		"default": codec.Decode,
-		"standard": func(data []byte) (p product, err error) {
-			err = json.Unmarshal(data, &p)
-			return p, err
-		},
-	} {
-		b.Run(name, func(b *testing.B) {
-			for b.Loop() {
-				if _, err := decode(data); err != nil {
-					b.Fatal(err)
-				}
-			}
-		})
+	for b.Loop() {
+		if _, err := codec.Decode(data); err != nil {
+			b.Fatal(err)
+		}
 	}
 }

@@ -19,7 +19,7 @@ type typeInfo struct {
 type fieldInfo struct {
 	reflect.StructField
 	path       string // such as ".Name"
-	transient  bool   // by its tag
+	transient  bool
 	omitsEmpty bool
 	concurrent bool // it is an atomic value or a sync.Map
 }
@@ -52,7 +52,7 @@ func describeField(f reflect.StructField) fieldInfo {
 	return fieldInfo{
 		StructField: f,
 		path:        "." + f.Name,
-		transient:   f.Tag.Get("nearside") == "transient",
+		transient:   isTransient(f),
 		omitsEmpty:  strings.Contains(string(f.Tag), ",omitempty"),
 		concurrent:  Synchronizes(f.Type),
 	}
@@ -77,9 +77,21 @@ func isEncoded(f reflect.StructField, tagKey string) bool {
 	return visible && f.Tag.Get(tagKey) != "-"
 }
 
+// isTransient reports whether a field is tagged as transient. The generated entities of ent cannot be tagged, and each has the connection or
+// transaction that has loaded it, which no later caller may use.
+func isTransient(f reflect.StructField) bool {
+	if f.Name == "config" && f.Anonymous && f.Type.Kind() == reflect.Struct {
+		driver, found := f.Type.FieldByName("driver")
+		if found && driver.Type.PkgPath() == "entgo.io/ent/dialect" {
+			return true
+		}
+	}
+	return f.Tag.Get("nearside") == "transient"
+}
+
 // IsDropped reports whether JSON omits a field, and that is intended: it is tagged as transient, or listed as such.
 func IsDropped(f reflect.StructField, listed bool) bool {
-	return (listed || f.Tag.Get("nearside") == "transient") && !isEncoded(f, "json")
+	return (listed || isTransient(f)) && !isEncoded(f, "json")
 }
 
 func isMessage(t reflect.Type) bool {

@@ -20,8 +20,8 @@ type part struct {
 	first int                 // the position at which its type occurs first
 }
 
-// partsOf yields a type and its parts, depth first. It omits the parts of time.Time, of a type that has occurred before, and of
-// those that enters rejects. enters may be nil.
+// partsOf yields a type and its parts, depth first. It omits dropped fields, and the parts of time.Time, of a type that has occurred
+// before, and of those that enters rejects. enters may be nil.
 func partsOf(t reflect.Type, enters func(part) bool) iter.Seq[part] {
 	return func(yield func(part) bool) {
 		entered := map[reflect.Type]int{}
@@ -58,6 +58,9 @@ func (p part) parts() (parts []part) {
 			return nil
 		}
 		for _, f := range describe(t).fields {
+			if IsDropped(f.StructField, false) {
+				continue
+			}
 			parts = append(parts, part{Type: f.Type, path: p.path + f.path, owner: t, field: f.StructField})
 		}
 	}
@@ -118,7 +121,7 @@ func isUnsupported(t reflect.Type) bool {
 func OmitsFields(t reflect.Type, transient []string) bool {
 	for p := range partsOf(t, part.isPlainJSON) {
 		isUnknownFields := p.field.Name == "unknownFields" || p.field.Name == "XXX_unrecognized" // of a protobuf message
-		if p.isOmitted() && p.Type.Size() > 0 && !isUnknownFields && !IsDropped(p.field, covers(transient, p.path)) {
+		if p.isOmitted() && p.Type.Size() > 0 && !isUnknownFields && !covers(transient, p.path) {
 			return true
 		}
 	}

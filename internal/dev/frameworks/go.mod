@@ -5,6 +5,7 @@ go 1.27.0
 replace github.com/go-nearside/nearside => ../../..
 
 require (
+	entgo.io/ent v0.14.6
 	github.com/XSAM/otelsql v0.44.0
 	github.com/exaring/otelpgx v0.14.0
 	github.com/gin-gonic/gin v1.13.0
@@ -14,8 +15,10 @@ require (
 	github.com/gofiber/fiber/v3 v3.7.0
 	github.com/google/uuid v1.6.0
 	github.com/jackc/pgx/v5 v5.14.1
+	github.com/lib/pq v1.12.3
 	github.com/redis/go-redis/v9 v9.24.1
 	github.com/rs/zerolog v1.36.0
+	github.com/shopspring/decimal v1.6.0
 	github.com/uptrace/opentelemetry-go-extra/otelgorm v0.3.2
 	github.com/vmihailenco/msgpack/v5 v5.4.1
 	go.opentelemetry.io/contrib/instrumentation/github.com/gin-gonic/gin/otelgin v0.73.0
@@ -54,7 +57,6 @@ require (
 	github.com/goccy/go-yaml v1.19.2 // indirect
 	github.com/gofiber/schema v1.9.3 // indirect
 	github.com/gofiber/utils/v2 v2.6.4 // indirect
-	github.com/huandu/go-clone v1.7.6 // indirect
 	github.com/jackc/pgpassfile v1.0.0 // indirect
 	github.com/jackc/pgservicefile v0.0.0-20240606120523-5a60cdf6a761 // indirect
 	github.com/jackc/puddle/v2 v2.2.4 // indirect

@@ -58,19 +58,34 @@ var otherMutants = []mutant{
 		test:  "TestChangingPeriod_WindowKeepsItsEnd$", in: "./ratelimit",
 	},
 	{
-		name:  "codec: the fast path reuses a block of strings",
-		edits: []edit{{"internal/codec/fast.go", "s.block = nil", "s.block = s.block[:0]"}},
-		test:  "TestDecode_ValuesShareNoMemory", in: "./internal/codec",
-	},
-	{
-		name:  "codec: the fast path ignores UnmarshalJSONFrom",
-		edits: []edit{{"internal/codec/fast.go", ", readsTokens(pointer):", ":"}},
-		test:  "TestFastDecoder_AllLeaves$", in: "./internal/codec",
-	},
-	{
 		name:  "codec: a marshal method may replace invalid UTF-8",
-		edits: []edit{{"internal/codec/utf8.go", "if inJSON || custom {", "if inJSON {"}},
-		test:  "TestJSON_TellsReplacedTextFromTheReplacementCharacter$", in: "./internal/codec",
+		edits: []edit{{"internal/codec/loss.go", "return !normalized || !utf8.ValidString(before.String())", "return !normalized"}},
+		test:  "TestCompare_TellsReplacedTextFromTheReplacementCharacter$", in: "./internal/codec",
+	},
+	{
+		name:  "values: a changed one is stored in Redis",
+		edits: []edit{{"cache/internal/engine/entry/convert.go", "if err == nil && len(changes.All) == 0 {", "if err == nil && len(changes.Lost) == 0 {"}},
+		test:  "TestValues_GeneratedTypesEqualTheLoadersValue$", in: "./cache/internal/suite/data",
+	},
+	{
+		name:  "values: a copy shares the values of a map",
+		edits: []edit{{"internal/deepcopy/deepcopy.go", "c.deepen(p.elem(), value.UnsafePointer())", "nil"}},
+		test:  "TestValues_GeneratedTypesEqualTheLoadersValue$", in: "./cache/internal/suite/data",
+	},
+	{
+		name:  "values: callers share one that cannot be copied",
+		edits: []edit{{"cache/internal/engine/reading/filler.go", "a.Exclusive = fl.isExclusive(f, a)", "_ = fl.isExclusive(f, a)"}},
+		test:  "TestCopies_ValueWithALock$", in: "./cache/internal/suite/data",
+	},
+	{
+		name:  "values: a load replaces the entry of another structure",
+		edits: []edit{{"cache/internal/store/redis_judge.go", "if r.IsCompanion() {", "if true {"}},
+		test:  "TestTypes_ReleasesWithOtherFieldsKeepTheirOwnEntries$", in: "./cache/internal/suite/data",
+	},
+	{
+		name:  "values: a placeholder confirms a value from before an invalidation",
+		edits: []edit{{"cache/internal/engine/reading/lookup.go", "row == nil || row.Digest != entry.PlaceholderDigest(f.Origin(), row)", "row == nil || fi.Kind.Placeholders && row.Digest != entry.PlaceholderDigest(f.Origin(), row)"}},
+		test:  "TestValues_ConsistentReadVerifiesALocalValue$", in: "./cache/internal/suite/data",
 	},
 	{
 		name:  "a feed advances before Redis confirms",

@@ -54,7 +54,7 @@ var simulationMutants = []mutant{
 	},
 	{
 		name:  "a batch that leaves keys out",
-		edits: []edit{{"cache/keyed.go", "\t\t\tfound(key, a.Row)\n", "\t\t\tif a.Tier != base.TierRedis {\n\t\t\t\tfound(key, a.Row)\n\t\t\t}\n"}},
+		edits: []edit{{"cache/keyed.go", "\t\t\thit(key, a.Row)\n", "\t\t\tif a.Tier != base.TierRedis {\n\t\t\t\thit(key, a.Row)\n\t\t\t}\n"}},
 	},
 	{
 		name:  "a collision of generations removes a local entry",

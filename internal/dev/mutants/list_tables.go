@@ -144,7 +144,7 @@ var tablesMutants = []mutant{
 	},
 	{
 		name:  "context: a private result is shared",
-		edits: []edit{{"cache/internal/engine/reading/round.go", "if fromOther && a.Why == base.WhyPrivate {", "if false {"}},
+		edits: []edit{{"cache/internal/engine/reading/round.go", "private := fromOther && a.Why == base.WhyPrivate", "private := false"}},
 		test:  "TestPrivate_EachCallerGetsWhatItWouldLoad", in: "./cache/internal/suite/read",
 	},
 	{

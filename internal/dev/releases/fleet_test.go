@@ -268,6 +268,7 @@ func TestRollingDeploy_FromLastRelease_Long(t *testing.T) {
 	})
 	t.Run("sessions after a loss", func(t *testing.T) { repairTogether(t, release, bin) })
 	t.Run("entries with lookups", func(t *testing.T) { newFleet(t, bin).shareLookups(release) })
+	t.Run("structures and placeholders", func(t *testing.T) { newFleet(t, bin).shareStructures(release) })
 	t.Run("jobs and limits", func(t *testing.T) { shareJobsAndLimits(t, bin) })
 	t.Run("conditional writes and live objects", func(t *testing.T) { newFleet(t, bin).shareOtherKindsOfData(release) })
 	t.Run("periods and calendar quotas", func(t *testing.T) {

@@ -31,6 +31,22 @@ const (
 // tenantKey is a context key. It is a string, because the path of package main differs between a program and its tests.
 const tenantKey = "tenant"
 
+// typedRow needs notes after its JSON.
+type typedRow struct {
+	Text  string
+	At    time.Time
+	Extra any
+}
+
+// newTypedRow returns a row that JSON preserves, unless the key is "changed".
+func newTypedRow(key, text string) typedRow {
+	row := typedRow{Text: text, At: time.Unix(1e9, 0).In(time.FixedZone("JST", 9*60*60)), Extra: 1.5}
+	if key == "changed" {
+		row.Extra = 2
+	}
+	return row
+}
+
 // report is a member's status.
 type report struct {
 	Reads, Failed int64
@@ -45,6 +61,7 @@ type report struct {
 //	write KEY VALUE  a commit and an Invalidate
 //	slow KEY         a Get whose load takes 300 ms
 //	scoped KEY       a Get whose loader looks up a context key; write-scoped is its write
+//	typed KEY        a Get of a struct from newTypedRow; write-typed is its write
 //	report           a report, as JSON
 func member(rdb, db *redis.Client, in io.Reader, out io.Writer) (err error) {
 	config := fleetConfig()
@@ -80,7 +97,14 @@ func member(rdb, db *redis.Client, in io.Reader, out io.Writer) (err error) {
 	if err != nil {
 		return err
 	}
-	invalidators := map[string]*cache.Cache[string, string]{"write": rows, "write-scoped": scoped}
+	typed, err := cache.New(client, "typed", cache.Single(func(ctx context.Context, key string) (typedRow, error) {
+		texts, err := load(loadTime, "typed")(ctx, []string{key})
+		return newTypedRow(key, texts[key]), err
+	}), cache.Policy{TTL: time.Minute, LocalTTL: cache.Off})
+	if err != nil {
+		return err
+	}
+	invalidators := map[string]func(context.Context, ...string) error{"write": rows.Invalidate, "write-scoped": scoped.Invalidate, "write-typed": typed.Invalidate}
 
 	ctx, stop := context.WithCancel(context.Background())
 	var reader sync.WaitGroup
@@ -107,9 +131,13 @@ func member(rdb, db *redis.Client, in io.Reader, out io.Writer) (err error) {
 			value, err = slow.Get(ctx, word[1])
 		case "scoped":
 			value, err = scoped.Get(ctx, word[1])
-		case "write", "write-scoped":
+		case "typed":
+			var row typedRow
+			row, err = typed.Get(ctx, word[1])
+			value = fmt.Sprintf("%s,%d,%v", row.Text, row.At.Unix(), row.Extra)
+		case "write", "write-scoped", "write-typed":
 			if err = db.Set(ctx, "row:"+word[1], word[2], 0).Err(); err == nil {
-				err = invalidators[word[0]].Invalidate(ctx, word[1])
+				err = invalidators[word[0]](ctx, word[1])
 			}
 		case "report":
 			var text []byte

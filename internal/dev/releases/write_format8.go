@@ -15,7 +15,7 @@ import (
 func init() {
 	before := writeMore
 	writeMore = func(ctx context.Context, rdb *redis.Client) error {
-		return errors.Join(writeLookups(ctx, rdb), before(ctx, rdb))
+		return errors.Join(writeLookups(ctx, rdb), writeStructures(ctx, rdb), before(ctx, rdb))
 	}
 }
 
@@ -40,4 +40,22 @@ func writeLookups(ctx context.Context, rdb *redis.Client) error {
 	}
 	_, err = c.Get(ctx, "k")
 	return err
+}
+
+var lastingCarts = cache.Policy{TTL: long, Authoritative: true}
+
+// writeStructures stores a value with notes, a placeholder, and authoritative values with both kinds of header.
+func writeStructures(ctx context.Context, rdb *redis.Client) error {
+	client, err := open(rdb)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	carts, err := cache.New[string, row](client, "structures", nil, lastingCarts)
+	if err != nil {
+		return err
+	}
+	_, err = carts.Add(ctx, "added", row{1, "pen"})
+	rows := map[string]typedRow{"k": newTypedRow("k", "blue"), "changed": newTypedRow("changed", "blue")}
+	return errors.Join(err, carts.Set(ctx, "set", row{2, "ink"}), entries(ctx, client, "typed", lasting, rows))
 }

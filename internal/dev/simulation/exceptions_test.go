@@ -566,11 +566,14 @@ var limitExceptions = []exception{
 // loadExceptions allow a second load of a key.
 var loadExceptions = []exception{
 	{"context keys not known yet", func(s *suspect) bool { // no load of its process had shown which ones the entry depends on
-		o := s.origin
-		return s.config.Tenants && o.call != nil && !slices.ContainsFunc(s.origins, func(first *origin) bool {
-			cached := first.loaded && (first.call == nil || !first.call.bypasses())
-			return cached && first.process == o.process && first.cache == o.cache && first.end < o.call.start
-		})
+		isFirst := func(o *origin) bool {
+			return o != nil && o.call != nil && !slices.ContainsFunc(s.origins, func(first *origin) bool {
+				cached := first.loaded && (first.call == nil || !first.call.bypasses())
+				return cached && first.process == o.process && first.cache == o.cache && first.end < o.call.start
+			})
+		}
+		// Such a load leaves the entry that it has found, which then expires sooner than its own would have.
+		return s.config.Tenants && (isFirst(s.origin) || isFirst(s.earlier))
 	}},
 	{"read that does not wait for a lease", func(s *suspect) bool {
 		impatient := s.config.Policy.LeaseWait != 0

@@ -65,7 +65,7 @@ type config struct {
 	Loader     loaderStyle
 	Tags       bool
 	Index      bool
-	Large      bool // the processes in odd slots store values that are too large for the compact format
+	Large      bool // the processes in odd slots store values of several kilobytes
 	Versions   bool
 	TwoSchemas bool
 	// TwoStructures replaces the higher schema of TwoSchemas with another structure of the type.

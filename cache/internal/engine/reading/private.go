@@ -14,6 +14,11 @@ import (
 // ofAnotherCaller is the result of an op that has joined a private load, or one whose value cannot be copied. It never reaches the application.
 var ofAnotherCaller = new(Answer)
 
+// mayBePrivate reports whether the load of a caller that has joined a private one may be private too. The other callers share the next.
+func (r *Reader) mayBePrivate(ctx context.Context, op *Op) bool {
+	return op.need.repeated || r.Lookups.CarriesAny(ctx)
+}
+
 // replaceUnsuitable loads the ops whose results do not suit the caller's context. That is known only now, because a load
 // may have shown meanwhile which keys matter.
 func (r *Reader) replaceUnsuitable(ctx context.Context, p *Plan, ops []*Op) {

@@ -100,11 +100,12 @@ func (r *Reader) await(ctx context.Context, p *Plan, own *group, ops []*Op, arri
 			op.Result = r.unshared.loadSeparately(ctx, p.Loader, op)
 			continue
 		}
-		if fromOther && (a.Why == base.WhyPrivate || a.Exclusive) {
+		private := fromOther && a.Why == base.WhyPrivate
+		if fromOther && a.Exclusive || private && r.mayBePrivate(ctx, op) {
 			op.Result = ofAnotherCaller
 			continue
 		}
-		if refused || foreign && r.mustRepeat(ctx, op, a, joinedAt, arrived) {
+		if refused || private || foreign && r.mustRepeat(ctx, op, a, joinedAt, arrived) {
 			op.need.repeated = true
 			repeat = append(repeat, op)
 			continue

@@ -119,3 +119,18 @@ func TestDependencies_LocalHitAllocatesNothing(t *testing.T) {
 }
 
 type structKey struct{ Tenant, ID int }
+
+func TestGet_LocalHitAllocatesOnlyItsCopy(t *testing.T) {
+	client := OpenLocal(t)
+	load, _ := counting(list{Items: []string{"a", "b"}})
+	for want, c := range []*cache.Cache[string, list]{
+		MustNew(t, client, "shared", load, anHour, cache.Hooks[string, list]{Clone: cache.Share[list]}),
+		MustNew(t, client, "copied", load, anHour),
+	} {
+		Must(c.Get(t.Context(), "k"))
+		AwaitIdle(t, client)
+		if n := testing.AllocsPerRun(100, func() { _, _ = c.Get(t.Context(), "k") }); n != float64(want) {
+			t.Errorf("%s: %v allocations, want %d", c.Name(), n, want)
+		}
+	}
+}

@@ -30,6 +30,10 @@ var peers = map[string]func(addr string, capacity int) peer{
 		p, _ := nearside(addr, capacity, 0)
 		return p
 	},
+	"sharing": func(addr string, capacity int) peer {
+		p, _ := nearside(addr, capacity, 0, cache.Hooks[int64, Product]{Clone: cache.Share[Product]})
+		return p
+	},
 	"audited": func(addr string, capacity int) peer {
 		p, _ := nearside(addr, capacity, 0.001)
 		return p
@@ -38,7 +42,7 @@ var peers = map[string]func(addr string, capacity int) peer{
 
 func key(id int64) string { return "shop:product:" + strconv.FormatInt(id, 10) }
 
-func nearside(addr string, capacity int, auditRate float64) (peer, *cache.Cache[int64, Product]) {
+func nearside(addr string, capacity int, auditRate float64, hooks ...cache.Hooks[int64, Product]) (peer, *cache.Cache[int64, Product]) {
 	client := must(cache.Open(redis.NewClient(&redis.Options{Addr: addr}), cache.Config{}))
 	c := must(cache.New(client, "product", func(_ context.Context, ids []int64) (map[int64]Product, error) {
 		rows := make(map[int64]Product, len(ids))
@@ -46,7 +50,7 @@ func nearside(addr string, capacity int, auditRate float64) (peer, *cache.Cache[
 			rows[id] = load(id)
 		}
 		return rows, nil
-	}, cache.Policy{TTL: time.Hour, LocalTTL: time.Hour, LocalEntries: int64(capacity), AuditRate: auditRate}))
+	}, cache.Policy{TTL: time.Hour, LocalTTL: time.Hour, LocalEntries: int64(capacity), AuditRate: auditRate}, hooks...))
 	for !client.Bus().Live() {
 		time.Sleep(time.Millisecond)
 	}

@@ -1,0 +1,170 @@
+package codec
+
+import (
+	"database/sql"
+	"encoding/json"
+	"errors"
+	"reflect"
+	"strings"
+	"testing"
+	"time"
+	_ "time/tzdata"
+)
+
+func location(t *testing.T, name string) *time.Location {
+	t.Helper()
+	l, err := time.LoadLocation(name)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return l
+}
+
+// decoded returns a value after a round trip, and the paths that have changed. encoding/json must accept the data too.
+func decoded[V any](t *testing.T, v V) (V, string) {
+	t.Helper()
+	data, err := Default[V]().Append(nil, v)
+	got, decodeErr := Default[V]().Decode(data)
+	if err := errors.Join(err, decodeErr, json.Unmarshal(data, new(V))); err != nil {
+		t.Fatal(err)
+	}
+	return got, strings.Join(changesOf(v, got).All, " ")
+}
+
+// In winter, London has the offset of UTC. Before 1883, that of New York had seconds.
+func TestNotes_RestoreTheLocationOfATime(t *testing.T) {
+	type row struct {
+		At    time.Time
+		UTC   time.Time
+		Null  []sql.NullTime
+		ByKey map[string]struct{ At *time.Time }
+	}
+	zones := []*time.Location{time.UTC, time.Local, time.FixedZone("JST", 9*60*60), time.FixedZone("", 0)}
+	for _, name := range []string{"America/New_York", "Europe/London", "Asia/Kolkata", "Africa/Abidjan"} {
+		zones = append(zones, location(t, name))
+	}
+	for _, zone := range zones {
+		for _, instant := range []time.Time{time.Now(), time.Unix(1767225600, 1), time.Unix(1782864000, 0), time.Unix(-4e9, 0)} {
+			at := instant.In(zone)
+			got, changed := decoded(t, row{at, at.UTC(), []sql.NullTime{{}, {Time: at, Valid: true}}, map[string]struct{ At *time.Time }{"k": {&at}}})
+			if changed != "" || got.UTC.Location() != time.UTC {
+				t.Errorf("%v: %q changed, and UTC became %v", at, changed, got.UTC.Location())
+			}
+			for _, back := range []time.Time{got.At, got.Null[1].Time, *got.ByKey["k"].At} {
+				if want := at.Round(0).AddDate(0, 6, 0).String(); back.AddDate(0, 6, 0).String() != want {
+					t.Errorf("half a year after %v is %v, want %s", at, back.AddDate(0, 6, 0), want)
+				}
+			}
+		}
+	}
+}
+
+func TestCompare_ReportsALocationThatNoNoteRestores(t *testing.T) {
+	now := time.Unix(1767225600, 0)
+	sameOffset := []time.Time{now.In(location(t, "Europe/Paris")), now.In(location(t, "Africa/Lagos"))}
+	if _, changed := decoded(t, sameOffset); changed != "[]" || after(t, sameOffset) != "" {
+		t.Errorf("changed %q and lost %q, want a harmless change", changed, after(t, sameOffset))
+	}
+	if _, changed := decoded(t, []time.Time{sameOffset[0], now.In(location(t, "Asia/Tokyo"))}); changed != "" {
+		t.Errorf("zones with different offsets: %q changed", changed)
+	}
+}
+
+func TestNotes_RestoreFloatsUnlessThatWouldRoundAnotherNumber(t *testing.T) {
+	floats := map[string]any{"whole": 19.0, "in": []any{0.1, "text"}}
+	if got, _ := decoded(t, floats); !reflect.DeepEqual(got, floats) {
+		t.Errorf("got %#v", got)
+	}
+	for _, id := range []any{int64(1<<53 + 1), json.Number("9007199254740993"), []int64{1<<53 + 1}, map[string]int64{"id": 1<<53 + 1}, new(int64(1<<53 + 1))} {
+		if lost := after(t, []any{0.5, id}); lost != "" {
+			t.Errorf("%T: lost %q", id, lost)
+		}
+	}
+	if got, _ := Default[any]().Decode([]byte("1.5")); got != json.Number("1.5") {
+		t.Errorf("a value without notes became %#v", got)
+	}
+}
+
+func TestNotes_RestoreNilRawJSON(t *testing.T) {
+	type row struct{ Absent, Null json.RawMessage }
+	if got, changed := decoded(t, row{Null: []byte("null")}); changed != "" || got.Absent != nil {
+		t.Errorf("got %q, and %q changed", got, changed)
+	}
+}
+
+// cents has its methods on the pointer, so encoding/json calls them only for a value with an address.
+type cents int64
+
+func (c *cents) MarshalJSON() ([]byte, error) { return json.Marshal(float64(*c) / 100) }
+
+func (c *cents) UnmarshalJSON(data []byte) error {
+	var units float64
+	err := json.Unmarshal(data, &units)
+	*c = cents(units*100 + 0.5)
+	return err
+}
+
+func TestJSON_CallsTheMethodsOfPointerReceivers(t *testing.T) {
+	if got, _ := decoded(t, struct{ Price [1]cents }{[1]cents{1234}}); got.Price[0] != 1234 {
+		t.Errorf("got %d", got.Price[0])
+	}
+	if lost := after(t, map[string]cents{"price": 1234}); lost != "[]" { // the value of a map has no address
+		t.Errorf("lost %q", lost)
+	}
+}
+
+func TestJSON_FailsForAKeyThatOnlyGo126Wrote(t *testing.T) {
+	type inner struct{ Name string }
+	type row struct {
+		Name  string `json:"ชื่อ"`
+		Price int    `json:"€"`
+		Other inner
+		Inner struct{ X int } `json:",embed"`
+	}
+	for data, want := range map[string]error{
+		`{"Name":"a","Other":{"Name":"b"}}`:       errFormerKey,
+		`{"Price":1}`:                             errFormerKey,
+		`{"Inner":{"X":1}}`:                       errFormerKey,
+		`{"ชื่อ":"a","Other":{"Name":"b"},"X":1}`: nil,
+	} {
+		if got, err := Default[row]().Decode([]byte(data)); err != want {
+			t.Errorf("%s: got %+v, %v, want %v", data, got, err, want)
+		}
+	}
+}
+
+func TestStructure_DependsOnFieldsButNotOnNamesOfTypes(t *testing.T) {
+	type (
+		item    struct{ ID int }
+		product struct{ ID int }
+		order   struct{ ID int64 }
+		tree    struct{ Children []*tree }
+		forest  struct{ Children []*forest }
+	)
+	of := func(v any) uint32 { return Structure(reflect.TypeOf(v), "", nil) }
+	if of([]item{}) != of([]product{}) || of(item{}) != of(&product{}) || of(tree{}) != of(forest{}) {
+		t.Error("a name has changed the structure")
+	}
+	seen := map[uint32]any{}
+	for _, v := range []any{
+		item{}, order{}, tree{}, []item{}, struct{ ID *int }{}, struct{ Key int }{}, struct{ ID, Banned int }{}, struct{ ID cents }{},
+		struct {
+			ID int `json:"id"`
+		}{},
+		struct {
+			A item
+			B order
+			C item
+		}{},
+		struct {
+			A item
+			B order
+			C order
+		}{},
+	} {
+		if other, again := seen[of(v)]; again {
+			t.Errorf("%T and %T have the same structure", v, other)
+		}
+		seen[of(v)] = v
+	}
+}
