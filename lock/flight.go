@@ -241,7 +241,8 @@ func (f *Flight[T]) copyOf(v T) T {
 	if f.copier == nil {
 		return v
 	}
-	copied, err := f.copier.Copy(&v)
+	var copied T
+	err := f.copier.Copy(&copied, &v)
 	if err != nil {
 		_, copied, err = f.roundTrip(v)
 	}

@@ -6,7 +6,6 @@ import (
 	"cmp"
 	"fmt"
 	"reflect"
-	"slices"
 	"sync"
 	"unsafe"
 
@@ -34,7 +33,7 @@ type Values[V any] struct {
 	scratch sync.Pool // of *scratch[V]
 }
 
-// scratch keeps the copy from being allocated.
+// scratch keeps the destination of a copy from escaping to the heap.
 type scratch[V any] struct {
 	value V
 	copying
@@ -49,20 +48,30 @@ func For[V any]() *Values[V] {
 	return &Values[V]{plan: p}
 }
 
-// Copy returns a copy of a value. After an error, the result must not be used.
-func (c *Values[V]) Copy(v *V) (copied V, err error) {
-	if c.plan.blocked != nil { // the value may be locked, and must not be read
-		return copied, c.plan.blocked
+// Copy sets dst to a copy of src. After an error, dst must not be used.
+func (c *Values[V]) Copy(dst, src *V) error {
+	p := c.plan
+	switch {
+	case p.blocked != nil: // the value may be locked, and must not be read
+		return p.blocked
+	case p.onlyLists:
+		*dst = *src
+		for i := range p.fields {
+			p.fields[i].plan.cloneList(unsafe.Add(unsafe.Pointer(dst), p.fields[i].offset))
+		}
+		return nil
 	}
+
 	s, pooled := c.scratch.Get().(*scratch[V])
 	if !pooled {
 		s = new(scratch[V])
 	}
-	s.value = *v
-	err = s.finish(s.deepen(c.plan, unsafe.Pointer(&s.value)))
-	copied, s.value = s.value, copied
+	s.value = *src
+	err := s.finish(s.deepen(p, unsafe.Pointer(&s.value)))
+	*dst = s.value
+	s.value = *new(V)
 	c.scratch.Put(s)
-	return copied, err
+	return err
 }
 
 // Dropping returns a function that replaces an addressable value of type t with a copy. That lacks the fields which JSON omits
@@ -228,11 +237,8 @@ func (c *copying) copySlice(p *plan, at unsafe.Pointer) *obstacle {
 	case header.length == 0:
 		header.capacity = 0 // an append must not reach the original
 		return nil
-	case elem.kind == reflect.String: // these two are the most common, and reflection would double their cost
-		*(*[]string)(at) = slices.Clone(*(*[]string)(at))
-		return nil
-	case elem.kind == reflect.Uint8:
-		*(*[]byte)(at) = slices.Clone(*(*[]byte)(at))
+	case p.listOf != reflect.Invalid:
+		p.cloneList(at)
 		return nil
 	case elem.blocked != nil:
 		return elem.blocked.below("[]")
@@ -251,6 +257,23 @@ func (c *copying) copySlice(p *plan, at unsafe.Pointer) *obstacle {
 	}
 	c.remember(old, first)
 	return c.deepenElements(elem, first, old.length)
+}
+
+// cloneList copies a slice of strings or bytes. Those are the most common, and reflection would double their cost.
+func (p *plan) cloneList(at unsafe.Pointer) {
+	if p.listOf == reflect.String {
+		clone((*[]string)(at))
+	} else {
+		clone((*[]byte)(at))
+	}
+}
+
+func clone[E any](list *[]E) {
+	if old := *list; old != nil {
+		copied := make([]E, len(old))
+		copy(copied, old)
+		*list = copied
+	}
 }
 
 func (c *copying) copyMap(p *plan, at unsafe.Pointer) *obstacle {

@@ -37,8 +37,8 @@ var copier = deepcopy.NewCopier()
 
 func copyOf[T any](t *testing.T, v T) T {
 	t.Helper()
-	copied, err := deepcopy.For[T]().Copy(&v)
-	if err != nil {
+	var copied T
+	if err := deepcopy.For[T]().Copy(&copied, &v); err != nil {
 		t.Fatal(err)
 	}
 	return copied

@@ -24,6 +24,9 @@ type plan struct {
 	blocked   *obstacle // no value can be copied, because the type contains a lock
 	unlessNil *obstacle // only nil can
 
+	listOf    reflect.Kind // of the elements of a slice of strings or bytes; otherwise Invalid
+	onlyLists bool         // all of fields are such slices
+
 	fields    []fieldPlan  // of a struct, unless they are flat
 	key, elem func() *plan // planned on first use, because a type can refer to itself
 	transient []string     // the paths below it that are dropped
@@ -72,6 +75,9 @@ func (c *Copier) newPlan(t reflect.Type, transient []string) *plan {
 		p.elem = lazily(t.Elem(), "")
 	case p.kind == reflect.Slice:
 		p.elem = lazily(t.Elem(), "[]")
+		if kind := t.Elem().Kind(); kind == reflect.String || kind == reflect.Uint8 {
+			p.listOf = kind
+		}
 	case p.kind == reflect.Map:
 		p.key = lazily(t.Key(), "[]")
 		p.elem = lazily(t.Elem(), "[]")
@@ -100,6 +106,7 @@ func (c *Copier) planFields(p *plan) {
 		}
 	}
 	p.flat = len(p.fields) == 0
+	p.onlyLists = !slices.ContainsFunc(p.fields, func(f fieldPlan) bool { return f.dropped || f.plan.listOf == reflect.Invalid })
 }
 
 // marksHandle reports whether a struct with a field of a type may be in use by other goroutines.

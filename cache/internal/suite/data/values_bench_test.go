@@ -23,7 +23,7 @@ type product struct {
 func BenchmarkCopies(b *testing.B) {
 	row := product{ID: 1, Name: "Walnut desk organiser", Labels: []string{"office", "wood"}, UpdatedAt: time.Now()}
 	benchmarkHit(b, "row", row)
-	benchmarkHit(b, "100 rows", slices.Repeat([]*product{&row}, 100))
+	benchmarkHit(b, "100 rows", slices.Repeat([]*product{&row}, 100)) // JSON makes each a row of its own
 	benchmarkHit(b, "JSON object", map[string]any{"name": "a", "size": 1.0, "tags": []any{"a", "b"}, "owner": map[string]any{"id": 7.0}})
 	benchmarkHit(b, "100 KB", make([]byte, 100_000))
 }
