@@ -31,8 +31,8 @@ var (
 	// ErrBadKey means that a key is empty, longer than MaxKeyBytes or cannot be encoded.
 	ErrBadKey = keys.ErrBadKey
 
-	// ErrCodec means that a value could not be encoded, or that an authoritative cache cannot decode the
-	// stored one. With DeniesAccess, that includes a value of another type, codec or Policy.Schema.
+	// ErrCodec means that a written value could not be stored without a loss, or that an authoritative cache cannot decode the
+	// stored one. That includes a value of another type or codec, except with GrantsAccess, and with DeniesAccess one of a lower Policy.Schema.
 	ErrCodec = base.ErrCodec
 
 	// ErrUnconfirmed means that Redis did not confirm a delete, so other processes may serve the old

@@ -171,9 +171,9 @@ type Policy struct {
 	// Default: Off.
 	CompressAbove int64
 
-	// Schema is the version of the value type. Increase it when old entries can no longer be decoded, the
-	// type is renamed or a new field must not be zero. Releases with different schemas can run side by
-	// side.
+	// Schema is the version of the value type. Increase it when the type is renamed, its codec changes or a
+	// field gets another meaning. That drops the values that were set. Releases with different schemas can run side
+	// by side, and so can those whose loaded values have other fields.
 	//
 	// Default: 0.
 	Schema uint16

@@ -14,8 +14,8 @@ import (
 // grace is how long an entry that differs may wait for its invalidation, which a feed sends after the write.
 const grace = 2 * time.Second
 
-// Verify reloads every key that is cached in a client, and fails the test for each entry that differs and for each field
-// that a codec has lost. It returns the number of keys that it has compared. Call it after a test's writes, or in t.Cleanup.
+// Verify reloads every key that is cached in a client, and fails the test for each entry that differs.
+// It returns the number of keys that it has compared. Call it after a test's writes, or in t.Cleanup.
 //
 // An entry that differs passes if it is invalidated within two seconds. Otherwise Verify invalidates it, so that it is
 // reported once. Values are compared as in an audit; see [cache.Hooks].Equal and BackgroundContext.

@@ -12,12 +12,12 @@ import (
 	"github.com/go-nearside/nearside/cache"
 )
 
-// Member is a row of the table members. It has a field that JSON drops, which the guide warns of.
+// Member is a row of the table members. JSON omits one of its fields, so it stays in the local tier.
 type Member struct {
 	ID           int64
 	Name, Email  string
 	Admin        bool
-	PasswordHash string `json:"-"` // always empty in a cached value
+	PasswordHash string `json:"-"`
 }
 
 // Members caches them by ID.

@@ -41,11 +41,11 @@ func TestRenameMember_KeepsADemotionDuringAnOutage(t *testing.T) {
 	}
 }
 
-func TestMembers_DroppedFieldIsEmptyAndReported(t *testing.T) {
+func TestMembers_HiddenFieldIsKeptAndReported(t *testing.T) {
 	client := openClient(t, redistest.Start(t))
 	members, err := newMembers(client, openDB(t))
 	must(t, err)
-	if m, err := members.Get(t.Context(), 1); m.Name != "Ada" || m.PasswordHash != "" || err != nil {
+	if m, err := members.Get(t.Context(), 1); m.Name != "Ada" || m.PasswordHash == "" || err != nil {
 		t.Errorf("the first read returned %+v, %v", m, err)
 	}
 	namesField := func(f cache.Finding) bool { return strings.Contains(f.String(), ".PasswordHash") }

@@ -104,7 +104,7 @@ func formerKeyOf(f reflect.StructField) (key formerKey, changed bool) {
 	return formerKey{text: []byte(`"` + f.Name + `":`), inMap: embedded && f.Type.Kind() != reflect.Struct && f.Type.Kind() != reflect.Pointer}, true
 }
 
-const errFormerKey = Error("the value was stored by Go 1.26, which has another key for a field; remove the name or the option embed from its json tag")
+const errFormerKey = Error("the value was stored by Go 1.26, which has another key for a field because of its json tag; write the value again")
 
 // checkFormerKeys fails if the decoder has skipped such a key, and so left its field zero.
 func (j *jsonType) checkFormerKeys(data []byte, decoded any) error {
