@@ -38,7 +38,6 @@ func build[K comparable, V any](client *clientState, name string, loader Loader[
 	c := &typedCache[K, V]{clone: h.Clone}
 	if h.Clone == nil && !policy.LocalOnly {
 		c.copier = deepcopy.For[V]()
-		c.hasIdentity = codec.HasIdentity(reflect.TypeFor[V](), deepcopy.Immutable)
 	}
 	c.handle.impl = c
 	c.keyed.normalize = h.Normalize

@@ -45,3 +45,25 @@ func equalMethod(t reflect.Type) func(a, b reflect.Value) bool {
 		return got.IsZero() == (result == reflect.Int)
 	}
 }
+
+// MayBeConstant reports whether the values of a struct may be compared by an unexported pointer, as those of some enumerations are.
+func MayBeConstant(t reflect.Type) bool {
+	info := describe(t)
+	return info.opaque && info.equal == nil && t.Comparable()
+}
+
+// IsConstant reports whether the decoder of such a struct returns the very pointers that an addressable value has. A copy with new
+// ones would not be equal to it.
+func IsConstant(v reflect.Value) (constant bool) {
+	_ = Call(func() error { // after a failure, nothing shows that it is one
+		data, err := json.Marshal(v.Addr().Interface())
+		if err != nil {
+			return err
+		}
+		decoded := reflect.New(v.Type())
+		err = json.Unmarshal(data, decoded.Interface())
+		constant = err == nil && decoded.Elem().Equal(v)
+		return err
+	})
+	return constant
+}

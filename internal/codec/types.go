@@ -6,7 +6,6 @@ import (
 	"hash/fnv"
 	"iter"
 	"reflect"
-	"slices"
 )
 
 // This file answers questions about a type without a value.
@@ -122,22 +121,6 @@ func OmitsFields(t reflect.Type, transient []string) bool {
 	for p := range partsOf(t, part.isPlainJSON) {
 		isUnknownFields := p.field.Name == "unknownFields" || p.field.Name == "XXX_unrecognized" // of a protobuf message
 		if p.isOmitted() && p.Type.Size() > 0 && !isUnknownFields && !covers(transient, p.path) {
-			return true
-		}
-	}
-	return false
-}
-
-// HasIdentity reports whether a part of t may be compared by a pointer that its decoder has chosen, as a constant of some
-// enumerations is. A copy would not be equal to it.
-func HasIdentity(t reflect.Type, immutable func(reflect.Type) bool) bool {
-	for p := range partsOf(t, func(p part) bool { return !immutable(p.Type) }) {
-		info := describe(p.Type)
-		comparedByFields := info.opaque && !info.isTime && info.equal == nil && p.Type.Comparable()
-		holdsPointer := func(f fieldInfo) bool {
-			return (f.Type.Kind() == reflect.Pointer || f.Type.Kind() == reflect.Interface) && !immutable(f.Type)
-		}
-		if comparedByFields && slices.ContainsFunc(info.fields, holdsPointer) {
 			return true
 		}
 	}

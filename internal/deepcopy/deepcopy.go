@@ -151,6 +151,8 @@ func (c *copying) deepen(p *plan, at unsafe.Pointer) *obstacle {
 	case p.kind == reflect.Struct && p.custom != nil:
 		p.valueAt(at).Set(p.custom.checkedCopy(p.valueAt(at)))
 		return nil
+	case p.maybeConstant && codec.IsConstant(p.valueAt(at)):
+		return nil
 	case p.kind == reflect.Struct:
 		return c.deepenFields(p, at)
 	case p.kind == reflect.Array:

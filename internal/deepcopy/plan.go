@@ -19,10 +19,11 @@ type plan struct {
 	kind   reflect.Kind
 	copier *Copier
 
-	flat      bool      // it shares nothing mutable
-	custom    *Func     // or nil
-	blocked   *obstacle // no value can be copied, because the type contains a lock
-	unlessNil *obstacle // only nil can
+	flat          bool      // it shares nothing mutable
+	maybeConstant bool      // see codec.IsConstant
+	custom        *Func     // or nil
+	blocked       *obstacle // no value can be copied, because the type contains a lock
+	unlessNil     *obstacle // only nil can
 
 	listOf    reflect.Kind // of the elements of a slice of strings or bytes; otherwise Invalid
 	onlyLists bool         // all of fields are such slices
@@ -106,6 +107,7 @@ func (c *Copier) planFields(p *plan) {
 		}
 	}
 	p.flat = len(p.fields) == 0
+	p.maybeConstant = codec.MayBeConstant(p.t)
 	p.onlyLists = !slices.ContainsFunc(p.fields, func(f fieldPlan) bool { return f.dropped || f.plan.listOf == reflect.Invalid })
 }
 

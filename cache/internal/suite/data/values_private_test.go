@@ -130,9 +130,15 @@ func (s status) MarshalText() ([]byte, error) { return []byte(*s.name), nil }
 func (s *status) UnmarshalText([]byte) error  { *s = active; return nil }
 
 func TestCopies_KeepThePointerThatADecoderHasChosen(t *testing.T) {
-	load, _ := counting(active)
-	if got := Must(MustNew(t, OpenLocal(t), "status", load, anHour).Get(t.Context(), "k")); got != active {
-		t.Error("the value is not equal to its constant")
+	type user struct {
+		Status status
+		hash   string
+	}
+	for _, want := range []user{{active, ""}, {active, "kept in the local tier"}} {
+		load, _ := counting(want)
+		if got := Must(MustNew(t, OpenLocal(t), "user", load, anHour).Get(t.Context(), "k")); got != want {
+			t.Errorf("got %v, want %v", got, want)
+		}
 	}
 }
 
