@@ -63,6 +63,11 @@ func (c *core) codecFindings() []Finding {
 	case defect.Refused:
 		why = "every read of such a value calls the loader"
 		do = "set Hooks.Clone, or " + do
+	case !c.Kind.HasLocal:
+		why = "every read of such a value calls the loader"
+	}
+	if c.unsupported != "" {
+		do = "set Hooks.Codec to a codec that supports the type, such as proto.Marshal for protobuf, or set Policy.LocalOnly"
 	}
 
 	// A value that stays in the local tier is encoded again only when it is reloaded.

@@ -274,6 +274,7 @@ func (d *differ) diffStruct(a, b reflect.Value, at position) {
 	a = addressable(a)
 	b = addressable(b)
 	if info.isTime {
+		at.normalized = at.normalized || info.custom && a.Type() != timeType
 		d.diffTime(a, b, at)
 		return
 	}

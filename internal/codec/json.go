@@ -5,8 +5,6 @@ import (
 	"encoding/json"
 	"io"
 	"reflect"
-	"strings"
-	"unicode"
 )
 
 // JSON is encoding/json, followed by notes on what JSON cannot express; see notes.go. Without a note, a number in an interface
@@ -54,18 +52,24 @@ func (j *jsonType) append(dst []byte, pointer any) ([]byte, error) {
 	return notes.append(out), nil
 }
 
-func (j *jsonType) decode(data []byte, pointer any) (err error) {
+func (j *jsonType) decode(data []byte, pointer any) error {
 	data, notes := cutNotes(data)
+	unmarshal := json.Unmarshal
 	if j.holdsInterface && !notes.floats() {
-		err = unmarshalNumbers(data, pointer)
-	} else {
-		err = json.Unmarshal(data, pointer)
+		unmarshal = unmarshalNumbers
 	}
+	err := unmarshal(data, pointer)
 	if err != nil {
 		return err
 	}
+	for _, key := range j.formerKeys {
+		data, err = key.recover(data, pointer, unmarshal)
+		if err != nil {
+			return err
+		}
+	}
 	notes.apply(reflect.ValueOf(pointer).Elem())
-	return j.checkFormerKeys(data, pointer)
+	return nil
 }
 
 // unmarshalNumbers is json.Unmarshal with json.Number in interfaces.
@@ -84,42 +88,4 @@ func unmarshalNumbers(data []byte, pointer any) error {
 // SameJSON reports whether two encodings of the default codec are equal, apart from their notes.
 func SameJSON(a, b []byte) bool {
 	return bytes.Equal(bytes.TrimRight(a, noteDigits), bytes.TrimRight(b, noteDigits))
-}
-
-// formerKey is the key under which Go 1.26 has stored a field, if later versions ignore that key.
-type formerKey struct {
-	text  []byte // with its quotes and the colon
-	inMap bool   // the field is now an embedded map, which would take the key for one of its own
-}
-
-func formerKeyOf(f reflect.StructField) (key formerKey, changed bool) {
-	name, options, _ := strings.Cut(f.Tag.Get("json"), ",")
-	rejected := strings.ContainsFunc(name, func(r rune) bool {
-		return !unicode.IsLetter(r) && !unicode.IsDigit(r) && !strings.ContainsRune("!#$%&()*+-./:;<=>?@[]^_{|}~ ", r)
-	})
-	embedded := name == "" && strings.Contains(options, "embed")
-	if !rejected && !embedded {
-		return formerKey{}, false
-	}
-	return formerKey{text: []byte(`"` + f.Name + `":`), inMap: embedded && f.Type.Kind() != reflect.Struct && f.Type.Kind() != reflect.Pointer}, true
-}
-
-const errFormerKey = Error("the value was stored by Go 1.26, which has another key for a field because of its json tag; write the value again")
-
-// checkFormerKeys fails if the decoder has skipped such a key, and so left its field zero.
-func (j *jsonType) checkFormerKeys(data []byte, decoded any) error {
-	for _, key := range j.formerKeys {
-		stored := bytes.Count(data, key.text)
-		if stored == 0 {
-			continue
-		}
-		again, err := json.Marshal(decoded)
-		if err != nil {
-			return err
-		}
-		if key.inMap || bytes.Count(again, key.text) < stored {
-			return errFormerKey
-		}
-	}
-	return nil
 }

@@ -3,12 +3,13 @@ package codec
 import (
 	"bytes"
 	"cmp"
+	"encoding/json"
 	"reflect"
 	"slices"
 	"strings"
 )
 
-// JSON has no place for the location of a time or the type of a number, and it reads a nil json.RawMessage back as "null". Notes
+// JSON has no place for the location of a time or the type of a number, and it changes a json.RawMessage that is nil or has spaces. Notes
 // record those. They follow the JSON as whitespace, with two bits in each character, so every decoder of JSON can read the value.
 //
 // A note is the length of its label, the label, and the hash of a path in two bytes. The length 0 repeats the previous label. It applies
@@ -22,6 +23,7 @@ const (
 	labelFloats    = "d" // all numbers in interfaces are float64; it has no path
 	labelFixedZone = "f"
 	labelNil       = "n"
+	labelSpaced    = "s"
 	labelLocation  = "z"
 
 	noteDigits = " \t\n\r"
@@ -51,8 +53,11 @@ func takeNotes(v reflect.Value) (all notes, err error) {
 			if label := zoneLabel(timeOf(leaf)); label != "" {
 				add(note{label, at.path})
 			}
-		case leaf.Kind() == reflect.Slice && leaf.IsNil() && describe(leaf.Type()).custom:
+		case leaf.Kind() != reflect.Slice || !describe(leaf.Type()).custom:
+		case leaf.IsNil():
 			add(note{labelNil, at.path})
+		case bytes.ContainsAny(leaf.Bytes(), " <>&") && bytes.Equal(spaced(leaf.Bytes()), leaf.Bytes()):
+			add(note{labelSpaced, at.path})
 		}
 		return false
 	}
@@ -89,13 +94,28 @@ func (n note) applyTo(leaf reflect.Value) (applied bool) {
 		}
 		return fits
 	case reflect.Slice:
-		fits := n.label == labelNil && string(leaf.Bytes()) == "null"
-		if fits {
+		switch {
+		case n.label == labelNil && string(leaf.Bytes()) == "null":
 			leaf.SetZero()
+			return true
+		case n.label == labelSpaced && json.Valid(leaf.Bytes()):
+			leaf.SetBytes(spaced(leaf.Bytes()))
+			return true
 		}
-		return fits
 	}
 	return false
+}
+
+var asInDatabase = strings.NewReplacer(",\n", ", ", "\n", "", `\\`, `\\`, `\u003c`, "<", `\u003e`, ">", `\u0026`, "&")
+
+// spaced returns JSON as PostgreSQL and MySQL write it, or nil if it is invalid. Encoding a json.RawMessage removes those spaces, and
+// escapes the characters of HTML.
+func spaced(raw []byte) []byte {
+	var lines bytes.Buffer
+	if err := json.Indent(&lines, raw, "", ""); err != nil {
+		return nil
+	}
+	return []byte(asInDatabase.Replace(lines.String()))
 }
 
 func (all notes) append(dst []byte) []byte {

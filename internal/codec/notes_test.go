@@ -85,9 +85,14 @@ func TestNotes_RestoreFloatsUnlessThatWouldRoundAnotherNumber(t *testing.T) {
 	}
 }
 
-func TestNotes_RestoreNilRawJSON(t *testing.T) {
-	type row struct{ Absent, Null json.RawMessage }
-	if got, changed := decoded(t, row{Null: []byte("null")}); changed != "" || got.Absent != nil {
+func TestNotes_RestoreRawJSONFromADatabase(t *testing.T) {
+	type row struct {
+		Absent, Null, Compact json.RawMessage
+		Column                []json.RawMessage
+	}
+	want := row{Null: []byte("null"), Compact: []byte(`{"a":"b c","d":1}`)}
+	want.Column = []json.RawMessage{[]byte(`{"a": [1, {}, []], "b": "<x>, & \\u003c\n"}`), nil, []byte("{}"), []byte(`"a & b"`)}
+	if got, changed := decoded(t, want); changed != "" || !reflect.DeepEqual(got, want) {
 		t.Errorf("got %q, and %q changed", got, changed)
 	}
 }
@@ -113,23 +118,46 @@ func TestJSON_CallsTheMethodsOfPointerReceivers(t *testing.T) {
 	}
 }
 
-func TestJSON_FailsForAKeyThatOnlyGo126Wrote(t *testing.T) {
-	type inner struct{ Name string }
+func TestJSON_ReadsAKeyThatOnlyGo126WroteOrFails(t *testing.T) {
 	type row struct {
 		Name  string `json:"ชื่อ"`
 		Price int    `json:"€"`
-		Other inner
+		Other *struct{ Price int }
+		Twin  *struct {
+			Name string `json:"नाम"`
+		}
 		Inner struct{ X int } `json:",embed"`
 	}
 	for data, want := range map[string]error{
-		`{"Name":"a","Other":{"Name":"b"}}`:       errFormerKey,
-		`{"Price":1}`:                             errFormerKey,
-		`{"Inner":{"X":1}}`:                       errFormerKey,
-		`{"ชื่อ":"a","Other":{"Name":"b"},"X":1}`: nil,
+		`{"Name":"a","Price":1}`:                     nil,
+		`{"ชื่อ":"a","€":1,"Other":{"Price":2}}`:     nil,
+		`{"Name":"a","Price":1,"Other":{"Price":2}}`: errFormerKey,
+		`{"Name":"a","Twin":{"Name":"b"}}`:           errFormerKey,
+		`{"Inner":{"X":1}}`:                          errFormerKey,
 	} {
-		if got, err := Default[row]().Decode([]byte(data)); err != want {
+		got, err := Default[row]().Decode([]byte(data))
+		if err != want || err == nil && (got.Name != "a" || got.Price != 1) {
 			t.Errorf("%s: got %+v, %v, want %v", data, got, err, want)
 		}
+	}
+}
+
+// stamp is stored in whole seconds, which v0.7.0 has accepted without a report.
+type stamp time.Time
+
+func (s stamp) MarshalJSON() ([]byte, error) { return json.Marshal(time.Time(s).Unix()) }
+
+func (s *stamp) UnmarshalJSON(data []byte) error {
+	var seconds int64
+	err := json.Unmarshal(data, &seconds)
+	*s = stamp(time.Unix(seconds, 0))
+	return err
+}
+
+func TestCompare_TimeThatItsOwnEncodingRoundsIsNoLoss(t *testing.T) {
+	v := stamp(time.Unix(1e9, 1))
+	if _, changed := decoded(t, v); changed != WholeValue || after(t, v) != "" {
+		t.Errorf("changed %q and lost %q, want a harmless change", changed, after(t, v))
 	}
 }
 

@@ -30,7 +30,7 @@ import (
 const createOrders = `
 CREATE TABLE orders (id int, code uuid, price numeric(12, 2), note text, at timestamptz, wall timestamp, day date, deleted_at timestamptz, attrs jsonb);
 INSERT INTO orders VALUES
-	(1, gen_random_uuid(), 12.50, 'winter', '2026-01-15 12:00:00.123456+00', '2026-01-15 12:00', '2026-01-15', NULL, '{"size": 42, "tags": ["a"]}'),
+	(1, gen_random_uuid(), 12.50, 'winter', '2026-01-15 12:00:00.123456+00', '2026-01-15 12:00', '2026-01-15', NULL, '{"size": 42, "tags": ["a & b"]}'),
 	(2, gen_random_uuid(), 1000, '<summer>', '2026-07-15 12:00+00', '2026-03-29 01:30', '2026-07-15', '2026-01-15 12:00+00', '{}'),
 	(3, gen_random_uuid(), 0, NULL, '0001-01-01 00:00+00', '0001-01-01', '1800-01-01', NULL, NULL),
 	(4, gen_random_uuid(), -0.05, '', '1800-06-01 00:00+00', '1970-01-01', '9999-12-31', now(), '{"a": null}'),
@@ -68,7 +68,7 @@ type (
 		Note          sql.NullString
 		At, Wall, Day time.Time
 		DeletedAt     sql.NullTime
-		Attrs         []byte
+		Attrs         json.RawMessage
 	}
 
 	gormOrder struct {
@@ -128,7 +128,7 @@ func testRows(t *testing.T, url string) {
 		must(t, err)
 		defer db.Close()
 		load := func(ctx context.Context, id int) (o sqlOrder, err error) {
-			err = db.QueryRowContext(ctx, selectOrder, id).Scan(&o.Code, &o.Price, &o.Note, &o.At, &o.Wall, &o.Day, &o.DeletedAt, &o.Attrs)
+			err = db.QueryRowContext(ctx, selectOrder, id).Scan(&o.Code, &o.Price, &o.Note, &o.At, &o.Wall, &o.Day, &o.DeletedAt, (*[]byte)(&o.Attrs))
 			return o, err
 		}
 		reachesRedis(t, "database/sql with "+driver, load, func(o sqlOrder) time.Time { return o.At })

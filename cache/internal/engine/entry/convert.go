@@ -75,6 +75,9 @@ func (c *Converter) EncodeWritten(source *base.Row) (store.Fill, error) {
 	fill, changes, err := c.roundTrip(source)
 	if err == nil && len(changes.Lost) > 0 {
 		err = changeError(changes.Lost)
+		if c.Values.JSON {
+			err = fmt.Errorf("%w; JSON omits hidden fields, replaces invalid UTF-8, and turns bytes, times and structs in an interface into text or maps", err)
+		}
 	}
 	if err != nil {
 		return fill, c.fail(err)

@@ -140,8 +140,9 @@ func TestTypes_ValuesOfGo126(t *testing.T) {
 				t.Errorf("%s: got %q, %v", name, got, err)
 			}
 			storeAsReleased(t, c, name, `{"Body":[1],"Name":"Ada"}`, compact)
-			_, err := c.Get(ctx, "k")
-			MustBe(t, err, cache.ErrCodec)
+			if got, err := c.Get(ctx, "k"); got.Name != "Ada" {
+				t.Errorf("%s: got %q, %v", name, got, err)
+			}
 		}
 	}
 }
