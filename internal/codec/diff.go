@@ -39,16 +39,16 @@ type Changes struct {
 	Lost []string // those that lose data; see loss.go
 }
 
-// Compare compares a value with its decoded copy, except at the transient paths and below. If a method panics, the whole value
-// counts as changed.
+// Compare compares a value with its decoded copy, except at the transient paths and below. If an IsZero method panics, the whole
+// value counts as lost.
 func Compare(before, after reflect.Value, transient []string) Changes {
-	d := differ{transient: transient, private: true}
+	d := differ{transient: transient, roundTrip: true}
 	guard.Run(func() error {
 		d.diff(before, after, position{path: make([]string, 0, 8)})
 		return nil
 	}, func(panicked error) {
 		if panicked != nil {
-			d.report(nil, false)
+			d.report(nil, true)
 		}
 	})
 	return d.found
@@ -66,7 +66,7 @@ type differ struct {
 	transient []string
 	skips     func(name string) bool   // or nil
 	skipsPart func(reflect.Value) bool // or nil
-	private   bool                     // no other goroutine uses the values
+	roundTrip bool                     // see Compare
 
 	visited  map[[2]reference]bool // a decoder can create cycles, such as pointers to parents
 	keyDepth int                   // of the map keys that are being compared
@@ -117,7 +117,7 @@ func covers(prefixes []string, path string) bool {
 
 // inner returns a differ whose results are kept apart.
 func (d *differ) inner() *differ {
-	return &differ{skips: d.skips, skipsPart: d.skipsPart, private: d.private, visited: d.visits(), keyDepth: d.keyDepth}
+	return &differ{skips: d.skips, skipsPart: d.skipsPart, roundTrip: d.roundTrip, visited: d.visits(), keyDepth: d.keyDepth}
 }
 
 func (d *differ) visits() map[[2]reference]bool {
@@ -148,7 +148,7 @@ func (d *differ) diff(a, b reflect.Value, at position) {
 	var same bool
 	switch kind := a.Kind(); {
 	case len(at.path) > maxDiffDepth:
-		same = !d.private
+		same = !d.roundTrip
 	case kind == reflect.Struct:
 		d.diffStruct(a, b, at)
 		return
@@ -169,9 +169,24 @@ func (d *differ) diff(a, b reflect.Value, at position) {
 		return
 	}
 	equal := describe(a.Type()).equal // as net.IP has
-	if equal == nil || !equal(a, b) {
+	if equal == nil || d.differByMethod(equal, a, b, at) {
 		d.report(at.path, isLoss(a, b, at.normalized))
 	}
+}
+
+// differByMethod calls an Equal or Cmp method. In a round trip, its panic is reported as a change, and the comparison continues.
+func (d *differ) differByMethod(equal func(a, b reflect.Value) bool, a, b reflect.Value, at position) (differ bool) {
+	if !d.roundTrip {
+		return !equal(a, b)
+	}
+	err := Call(func() error {
+		differ = !equal(a, b)
+		return nil
+	})
+	if err != nil {
+		d.report(at.path, false)
+	}
+	return differ
 }
 
 func sameScalar(a, b reflect.Value) bool {
@@ -221,11 +236,15 @@ func (d *differ) diffMap(a, b reflect.Value, at position) (same bool) {
 		if d.skipsKey(key) {
 			continue
 		}
-		other := d.lookUp(b, key, at)
-		if !other.IsValid() {
+		other := d.lookUp(b, key)
+		switch {
+		case other.IsValid():
+			d.diff(value, other, at.below("[]"))
+		case d.roundTrip && key.Kind() == reflect.Struct: // such as a time, which the caller's key would no longer find
+			d.report(at.path, false)
+		default:
 			return false
 		}
-		d.diff(value, other, at.below("[]"))
 	}
 	return true
 }
@@ -247,21 +266,16 @@ func (d *differ) countKeys(m reflect.Value) (n int) {
 	return n
 }
 
-// lookUp is MapIndex for keys that can be equal without being identical, as pointers, NaNs and times are. It also finds and reports a
-// time whose location has changed.
-func (d *differ) lookUp(m, key reflect.Value, at position) reflect.Value {
+// lookUp is MapIndex for keys that can be equal without being identical, as pointers, NaNs and times are. A round trip must keep them identical.
+func (d *differ) lookUp(m, key reflect.Value) reflect.Value {
 	found := m.MapIndex(key)
-	if found.IsValid() || d.keyDepth == maxKeyDepth || key.Kind() == reflect.String {
+	if found.IsValid() || d.roundTrip || d.keyDepth == maxKeyDepth || key.Kind() == reflect.String {
 		return found
 	}
 	for other, value := range m.Seq2() {
 		keys := differ{skipsPart: d.skipsPart, keyDepth: d.keyDepth + 1}
 		keys.diff(key, other, position{})
 		if keys.reports == 0 {
-			return value
-		}
-		if key.Type() == timeType && len(keys.found.Lost) == 0 {
-			d.report(at.path, false)
 			return value
 		}
 	}
@@ -292,6 +306,8 @@ func (d *differ) diffStruct(a, b reflect.Value, at position) {
 		}
 		x, y := Field(a, f.Index[0]), Field(b, f.Index[0])
 		switch {
+		case f.concurrent:
+			fields.diffConcurrent(x, y, inside.below(f.path))
 		case f.omitsEmpty && isEmptyCollection(x) && isEmptyCollection(y):
 		case f.IsExported() || info.equal == nil:
 			fields.diff(x, y, inside.below(f.path))
@@ -301,7 +317,7 @@ func (d *differ) diffStruct(a, b reflect.Value, at position) {
 	}
 
 	switch {
-	case info.equal != nil && d.reports == reports && !info.equal(a, b):
+	case info.equal != nil && d.reports == reports && d.differByMethod(info.equal, a, b, at):
 		d.report(at.path, !at.normalized || Empty(b))
 	case info.opaque && fields.reports > 0:
 		d.report(at.path, len(fields.found.Lost) > 0)
@@ -310,8 +326,17 @@ func (d *differ) diffStruct(a, b reflect.Value, at position) {
 
 func (d *differ) comparesField(f *fieldInfo) bool {
 	named := d.skips != nil && d.skips(f.Name)
-	inUse := f.concurrent && !d.private
+	inUse := f.concurrent && !d.roundTrip
 	return !f.transient && !named && !inUse
+}
+
+// diffConcurrent compares two atomic values or instances of sync.Map. They usually hold counters and memos, so a change is no loss.
+func (d *differ) diffConcurrent(a, b reflect.Value, at position) {
+	contents := d.inner()
+	contents.diff(contentOf(a), contentOf(b), at)
+	if contents.reports > 0 {
+		d.report(at.path, false)
+	}
 }
 
 func isEmptyCollection(v reflect.Value) bool {

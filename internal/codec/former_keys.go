@@ -25,13 +25,22 @@ func formerKeyOf(f reflect.StructField) (key formerKey, changed bool) {
 	key.former = []byte(`"` + f.Name + `":`)
 	if ignored {
 		key.present = []byte(`"` + name + `":`)
+		if hasFormerEncoder() {
+			key.former, key.present = key.present, key.former
+		}
 		return key, true
 	}
 	key.inMap = f.Type != nil && f.Type.Kind() == reflect.Map
 	return key, name == "" && strings.Contains(options, "embed")
 }
 
-const errFormerKey = Error("the value was stored by Go 1.26, which has another key for a field because of its json tag; write the value again")
+// hasFormerEncoder reports whether the program is built with GOEXPERIMENT=nojsonv2, which reverses the roles of the two keys.
+func hasFormerEncoder() bool {
+	probe := reflect.StructOf([]reflect.StructField{{Name: "A", Type: reflect.TypeFor[int](), Tag: `json:"€"`}})
+	return countKey(reflect.New(probe).Interface(), []byte(`"A":`)) > 0
+}
+
+const errFormerKey = Error("the value was stored by a version of Go that has another key for a field because of its json tag; write the value again")
 
 // recover decodes the data again with the present key, if the decoder has skipped the former one, and returns that data. It fails if
 // the former key has other uses too.

@@ -5,6 +5,8 @@ import (
 	"math"
 	"math/big"
 	"reflect"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 )
@@ -113,3 +115,55 @@ func TestLosses_IgnoredPaths(t *testing.T) {
 type secret string
 
 func (secret) MarshalText() ([]byte, error) { return []byte("***"), nil }
+
+// fragile has an Equal method that panics.
+type fragile struct{ text *string }
+
+func (f fragile) Equal(other fragile) bool     { return *f.text == *other.text }
+func (f fragile) MarshalJSON() ([]byte, error) { return []byte("0"), nil }
+func (*fragile) UnmarshalJSON([]byte) error    { return nil }
+
+// linked omits its parent, and its dependencies, which are shared.
+type linked struct {
+	Parent       *linked `nearside:"transient"`
+	Dependencies []*linked
+}
+
+func (linked) MarshalJSON() ([]byte, error) { return []byte("0"), nil }
+func (*linked) UnmarshalJSON([]byte) error  { return nil }
+
+func TestCompare_TellsChangesFromLosses(t *testing.T) {
+	type row struct {
+		Fragile *fragile
+		Hash    string `json:"-"`
+		hits    atomic.Int64
+		memo    sync.Map
+		Days    map[time.Time]int
+		Linked  *linked
+	}
+	check := func(name string, r *row, wantChanged, wantLost string) {
+		t.Helper()
+		if _, changed := decoded(t, r); changed != wantChanged || after(t, r) != wantLost {
+			t.Errorf("%s: changed %q and lost %q, want %q and %q", name, changed, after(t, r), wantChanged, wantLost)
+		}
+	}
+	check("a panic", &row{Fragile: new(fragile), Hash: "x"}, ".Fragile .Hash", ".Hash")
+	check("keys in UTC", &row{Days: map[time.Time]int{time.Unix(1, 0).UTC(): 1}}, "", "")
+	check("keys that are not identical", &row{Days: map[time.Time]int{time.Now(): 1}}, ".Days", "")
+
+	used := new(row)
+	used.memo.Load(1)
+	check("an empty memo", used, "", "")
+	used.memo.Store(1, 1)
+	used.hits.Add(1)
+	check("a memo and a counter", used, ".hits .memo", "")
+
+	cycle := new(linked)
+	cycle.Parent = cycle
+	check("a transient cycle", &row{Linked: cycle}, "", "")
+	graph := new(linked)
+	for range 100 { // it has 2^100 paths
+		graph = &linked{Dependencies: []*linked{graph, graph}}
+	}
+	check("shared parts", &row{Linked: graph}, ".Linked.Dependencies", ".Linked.Dependencies")
+}

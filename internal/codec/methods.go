@@ -4,6 +4,7 @@ import (
 	"encoding"
 	"encoding/json"
 	"reflect"
+	"sync"
 )
 
 // This file finds the methods that decode and compare a type. Those of encoding/json/v2 are found by name, because a program
@@ -66,4 +67,17 @@ func IsConstant(v reflect.Value) (constant bool) {
 		return err
 	})
 	return constant
+}
+
+// contentOf returns the value of an addressable atomic, or the size of a sync.Map, although other goroutines may be using it.
+func contentOf(v reflect.Value) reflect.Value {
+	size := 0
+	if m, ok := reflect.TypeAssert[*sync.Map](v.Addr()); ok {
+		for range m.Range {
+			size++
+		}
+	} else if load := v.Addr().MethodByName("Load"); load.IsValid() {
+		return load.Call(nil)[0]
+	}
+	return reflect.ValueOf(size)
 }

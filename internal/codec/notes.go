@@ -15,7 +15,7 @@ import (
 // A note is the length of its label, the label, and the hash of a path in two bytes. The length 0 repeats the previous label. It applies
 // to every value at that path which it fits, so it survives a change of the type's other fields.
 type note struct {
-	label string // one of the bytes below, and for a time the name of its zone
+	label string // one of the bytes below, and for a time its zone; see zoneLabel
 	path  pathHash
 }
 

@@ -65,7 +65,7 @@ func TestCompare_ReportsALocationThatNoNoteRestores(t *testing.T) {
 	if _, changed := decoded(t, sameOffset); changed != "[]" || after(t, sameOffset) != "" {
 		t.Errorf("changed %q and lost %q, want a harmless change", changed, after(t, sameOffset))
 	}
-	if _, changed := decoded(t, []time.Time{sameOffset[0], now.In(location(t, "Asia/Tokyo"))}); changed != "" {
+	if _, changed := decoded(t, []time.Time{sameOffset[0], now.In(location(t, "Asia/Tokyo")), now.In(time.FixedZone("", 7200)), now.UTC()}); changed != "" {
 		t.Errorf("zones with different offsets: %q changed", changed)
 	}
 }

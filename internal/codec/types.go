@@ -71,16 +71,19 @@ func (p part) isOmitted() bool { return p.owner != nil && !isEncoded(p.field, "j
 // isPlainJSON reports whether encoding/json writes a part, and does so without a method.
 func (p part) isPlainJSON() bool { return !p.isOmitted() && !describe(p.Type).custom }
 
+// Indirect returns the type that a chain of pointer types leads to, or one of them if they form a cycle.
+func Indirect(t reflect.Type) reflect.Type {
+	for i := 0; t.Kind() == reflect.Pointer && i < MaxDepth; i++ {
+		t = t.Elem()
+	}
+	return t
+}
+
 // Structure returns a hash of a type's fields, with their names, tags and kinds, and of the settings that affect its encoding. It
 // does not depend on the names of any types, and is never 0. It is stored, so a change makes every loaded entry a miss.
 func Structure(t reflect.Type, codecName string, transient []string) uint32 {
-	for range MaxDepth { // a pointer can be its own element
-		if t.Kind() == reflect.Pointer {
-			t = t.Elem()
-		}
-	}
 	hash := fnv.New32a()
-	for p := range partsOf(t, nil) {
+	for p := range partsOf(Indirect(t), nil) {
 		fmt.Fprintln(hash, p.path, p.field.Tag, p.Type.Kind(), describe(p.Type).custom)
 		if p.Type.Kind() == reflect.Struct { // its fields are listed only the first time
 			fmt.Fprintln(hash, p.first)

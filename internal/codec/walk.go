@@ -11,7 +11,7 @@ type walker struct {
 	// visit gets each time and byte slice, and the other scalars that are in interfaces. It may be nil.
 	visit func(leaf reflect.Value, at place) (changed bool)
 
-	open map[reference]bool // those that lead to the present part, from trackedDepth on
+	open map[reference]bool // from trackedDepth on: true for those that lead to the present part, and false for those that are finished
 	err  error
 }
 
@@ -53,7 +53,7 @@ const (
 	// stack overflow ends the process.
 	MaxDepth = 10_000
 	// trackedDepth spares ordinary values the search for cycles.
-	trackedDepth = 32
+	trackedDepth = 12
 
 	errCycle = Error("the value refers to itself, or is nested too deeply")
 )
@@ -88,15 +88,18 @@ func (w *walker) walk(v reflect.Value, at place) (changed bool) {
 	at.depth++
 	if at.depth > trackedDepth && kind != reflect.Interface {
 		r := referenceTo(v)
-		if w.open[r] || at.depth > MaxDepth {
+		open, seen := w.open[r]
+		if open || at.depth > MaxDepth {
 			w.err = errCycle
+		}
+		if seen || w.err != nil {
 			return false
 		}
 		if w.open == nil {
 			w.open = map[reference]bool{}
 		}
 		w.open[r] = true
-		defer delete(w.open, r)
+		defer func() { w.open[r] = false }()
 	}
 	switch kind {
 	case reflect.Interface:
@@ -112,9 +115,12 @@ func (w *walker) walk(v reflect.Value, at place) (changed bool) {
 }
 
 func (w *walker) walkFields(v reflect.Value, at place) (changed bool) {
-	for _, f := range describe(v.Type()).fields {
+	info := describe(v.Type())
+	for i := range info.fields {
+		f := &info.fields[i]
 		skipped := isScalar(f.Type.Kind()) && !at.inInterface
-		if skipped || !isEncoded(f.StructField, w.tagKey) {
+		declaredOmitted := f.transient && (info.custom || w.tagKey != "json") // only that shows what a method or another codec omits
+		if skipped || declaredOmitted || !isEncoded(f.StructField, w.tagKey) {
 			continue
 		}
 		inner := at

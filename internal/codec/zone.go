@@ -2,6 +2,7 @@ package codec
 
 import (
 	"reflect"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -25,7 +26,7 @@ func zoneLabel(t time.Time) string {
 	case abbreviation == "UTC" && offset == 0 && end.IsZero():
 		return ""
 	case start.IsZero() && end.IsZero():
-		return labelFixedZone + abbreviation
+		return labelFixedZone + strconv.Itoa(offset) + " " + abbreviation
 	}
 	return labelLocation + t.Location().String()
 }
@@ -52,7 +53,7 @@ func changesOffset(a, b time.Time) bool {
 // inZone returns a decoded time in the zone with a label. It reports false if that zone is unknown or has another offset.
 func inZone(t time.Time, label string) (_ time.Time, fits bool) {
 	_, written := t.Zone()
-	if abbreviation, fixed := strings.CutPrefix(label, labelFixedZone); fixed {
+	if abbreviation, fixed := strings.CutPrefix(label, labelFixedZone+strconv.Itoa(written)+" "); fixed {
 		return t.In(time.FixedZone(abbreviation, written)), true
 	}
 	name, named := strings.CutPrefix(label, labelLocation)

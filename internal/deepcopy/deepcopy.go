@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"fmt"
 	"reflect"
+	"slices"
 	"sync"
 	"unsafe"
 
@@ -108,8 +109,26 @@ var tooDeep = &obstacle{what: fmt.Sprintf("has a chain of more than %d pointers,
 
 // copying is the state of one copy.
 type copying struct {
-	copies map[original]unsafe.Pointer
-	depth  int
+	copies  map[original]unsafe.Pointer
+	objects []extent // that pointers have led to, unless they are flat
+	depth   int
+}
+
+// extent is the memory of an object.
+type extent struct{ start, end uintptr }
+
+// interior is the obstacle of a list.List or a strings.Builder, whose copies would have two objects where the original has one.
+var interior = &obstacle{what: "has a pointer to a field of another of its parts"}
+
+// overlaps reports whether one of the objects is a part of another.
+func (c *copying) overlaps() bool {
+	slices.SortFunc(c.objects, func(a, b extent) int { return cmp.Compare(a.start, b.start) })
+	for i := 1; i < len(c.objects); i++ {
+		if c.objects[i].start < c.objects[i-1].end {
+			return true
+		}
+	}
+	return false
 }
 
 // original identifies what a pointer, slice or map refers to.
@@ -124,10 +143,14 @@ const maxReused = 1024
 
 // finish prepares for the next copy, and returns the result of this one.
 func (c *copying) finish(o *obstacle) error {
+	if o == nil && c.overlaps() {
+		o = interior
+	}
 	if len(c.copies) > maxReused {
-		c.copies = nil
+		*c = copying{}
 	}
 	clear(c.copies)
+	c.objects = c.objects[:0]
 	if o == nil {
 		return nil
 	}
@@ -223,6 +246,9 @@ func (c *copying) copyPointer(p *plan, pointer *unsafe.Pointer) *obstacle {
 	copied.Elem().Set(elem.valueAt(old.at))
 	*pointer = copied.UnsafePointer()
 	c.remember(old, *pointer)
+	if !elem.flat {
+		c.objects = append(c.objects, extent{uintptr(old.at), uintptr(old.at) + elem.t.Size()})
+	}
 	return c.deepen(elem, *pointer)
 }
 

@@ -1,6 +1,7 @@
 package deepcopy_test
 
 import (
+	"container/list"
 	"database/sql"
 	"io"
 	"math/big"
@@ -24,11 +25,12 @@ type record struct {
 	extra   any
 	empty   []int
 	parent  *record
+	kind    reflect.Type
 }
 
 func newRecord() *record {
 	return &record{
-		At: time.Now(), zone: time.Local, address: netip.MustParseAddr("192.0.2.1"), amount: big.NewInt(7), empty: []int{},
+		At: time.Now(), zone: time.Local, address: netip.MustParseAddr("192.0.2.1"), amount: big.NewInt(7), empty: []int{}, kind: reflect.TypeFor[[]string](),
 		labels: map[string][]string{"a": {"b"}}, times: map[int]time.Time{1: time.Unix(1, 0)}, extra: []any{map[string]any{"n": 1}},
 	}
 }
@@ -47,7 +49,7 @@ func copyOf[T any](t *testing.T, v T) T {
 func TestCopy_IsEqualAndIndependent(t *testing.T) {
 	original := newRecord()
 	copied := copyOf(t, original)
-	if !reflect.DeepEqual(copied, original) || copied.At != original.At || copied.zone != time.Local || copied.address != original.address {
+	if !reflect.DeepEqual(copied, original) || copied.At != original.At || copied.kind != original.kind || copied.zone != time.Local || copied.address != original.address {
 		t.Fatalf("got %+v, want %+v", copied, original)
 	}
 	copied.amount.SetInt64(8)
@@ -71,9 +73,9 @@ func TestCopy_KeepsCyclesAndAliases(t *testing.T) {
 	if c := copyOf(t, table); reflect.ValueOf(c["self"]).UnsafePointer() != reflect.ValueOf(c).UnsafePointer() {
 		t.Error("the cycle of maps was not copied")
 	}
-	list := []any{nil}
-	list[0] = list
-	if c := copyOf(t, list); &c[0].([]any)[0] != &c[0] {
+	slice := []any{nil}
+	slice[0] = slice
+	if c := copyOf(t, slice); &c[0].([]any)[0] != &c[0] {
 		t.Error("the cycle of slices was not copied")
 	}
 	one := newRecord()
@@ -83,6 +85,11 @@ func TestCopy_KeepsCyclesAndAliases(t *testing.T) {
 }
 
 func TestNew_RefusesWhatWouldChange(t *testing.T) {
+	written := new(struct {
+		ID   int
+		Text strings.Builder
+	})
+	written.Text.WriteString("a")
 	var chain *record
 	for range 20_000 {
 		chain = &record{parent: chain}
@@ -93,6 +100,8 @@ func TestNew_RefusesWhatWouldChange(t *testing.T) {
 		".Mutex is for synchroniza": &struct{ sync.Mutex }{},
 		".Err is an error":          struct{ Err error }{io.EOF},
 		".DB.":                      struct{ DB *sql.DB }{new(sql.DB)},
+		"a pointer to a field":      list.New(),
+		"a field of another":        written,
 		"has a chain of more":       chain,
 		"[] is an error":            []any{io.EOF},
 		".extra[] is a function":    &record{extra: map[string]any{"f": func() {}}},

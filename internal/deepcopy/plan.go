@@ -129,7 +129,9 @@ func pathsBelow(paths []string, step string) (below []string) {
 
 // Immutable reports whether copies must share the memory that a type points to. netip.Addr contains a unique.Handle.
 func Immutable(t reflect.Type) bool {
-	return t.Kind() == reflect.Struct && t.ConvertibleTo(reflect.TypeFor[time.Time]()) || t == reflect.TypeFor[*time.Location]() || t.PkgPath() == "unique"
+	isTime := t.Kind() == reflect.Struct && t.ConvertibleTo(reflect.TypeFor[time.Time]())
+	isType := t == reflect.TypeOf(t) // the runtime knows a type by its address
+	return isTime || isType || t == reflect.TypeFor[*time.Location]() || t.PkgPath() == "unique"
 }
 
 // Obstacle describes a type whose copy would not behave like the original, or returns "".

@@ -5,6 +5,8 @@ import (
 	"hash/fnv"
 	"reflect"
 	"strings"
+
+	"github.com/go-nearside/nearside/internal/codec"
 )
 
 // Shape identifies the type of a frame's value, so that two services which share a namespace and a name notice it
@@ -38,9 +40,8 @@ func AliasOf(t reflect.Type) string {
 }
 
 func nameOf(t reflect.Type, spelling *strings.Replacer) string {
+	t = codec.Indirect(t)
 	switch kind := t.Kind(); {
-	case kind == reflect.Pointer && t.Elem() != t:
-		return nameOf(t.Elem(), spelling)
 	case kind == reflect.String:
 		return "text"
 	case kind == reflect.Slice && t.Elem().Kind() == reflect.Uint8:
