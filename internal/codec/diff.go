@@ -232,6 +232,9 @@ func (d *differ) diffMap(a, b reflect.Value, at position) (same bool) {
 	if d.countKeys(a) != d.countKeys(b) {
 		return false
 	}
+	if needsAddress(a.Type().Elem()) { // its method was not called, so a change is not its own
+		at.normalized = false
+	}
 	for key, value := range a.Seq2() {
 		if d.skipsKey(key) {
 			continue

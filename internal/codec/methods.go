@@ -22,6 +22,14 @@ func readsTokens(t reflect.Type) bool {
 	return found
 }
 
+// needsAddress reports whether a type has its marshal method only on the pointer.
+func needsAddress(t reflect.Type) bool {
+	marshals := func(t reflect.Type) bool {
+		return t.Implements(reflect.TypeFor[json.Marshaler]()) || t.Implements(reflect.TypeFor[encoding.TextMarshaler]())
+	}
+	return describe(t).custom && !marshals(t) && marshals(reflect.PointerTo(t))
+}
+
 // equalMethod returns a function that calls Equal or Cmp, if t has one that takes its own type.
 func equalMethod(t reflect.Type) func(a, b reflect.Value) bool {
 	// The names are constants, because the linker would otherwise retain every method of the program.

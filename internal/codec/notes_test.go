@@ -116,6 +116,9 @@ func TestJSON_CallsTheMethodsOfPointerReceivers(t *testing.T) {
 	if lost := after(t, map[string]cents{"price": 1234}); lost != "[]" { // the value of a map has no address
 		t.Errorf("lost %q", lost)
 	}
+	if lost := after(t, optional[map[string]cents]{&map[string]cents{"price": 1234}}); lost != WholeValue {
+		t.Errorf("in a type with its own encoding: lost %q", lost)
+	}
 }
 
 func TestJSON_ReadsAKeyThatOnlyGo126WroteOrFails(t *testing.T) {
