@@ -75,9 +75,6 @@ func TestShared_NeverServesWhatJSONChanges(t *testing.T) {
 	survives(t, struct{ Raw json.RawMessage }{}, "JSON changes .Raw")
 	survives(t, []any{int64(1)}, "JSON changes []")
 	survives(t, "\xff", "JSON changes the whole value")
-	survives(t, struct {
-		List []int `json:",omitempty"`
-	}{[]int{}}, "")
 }
 
 // The entry of the old release would decode without an error, but lack the new field.

@@ -14,12 +14,13 @@ import (
 func TestInterpret_CountsEachUnusableFrameOnce(t *testing.T) {
 	want := map[verdict]counts{
 		isNewer:       {"NewerSchema": 1},
+		isOtherFields: {"NewerSchema": 1},
 		isInvalidated: {"InvalidFrames": 1},
 		isBroken:      {"BadFrames": 1},
 		isForeign:     {"ForeignFrames": 1},
 		isOtherType:   {"OtherShapes": 1},
 	}
-	states := map[verdict]State{isEntry: StateFound, isLease: StateLeased, isWriting: StateWriting, isNewer: StateNewer}
+	states := map[verdict]State{isEntry: StateFound, isLease: StateLeased, isWriting: StateWriting, isNewer: StateNewer, isOtherFields: StateNewer}
 
 	s := newTestStore(t, nil)
 	for _, c := range storedCases(s, servertime.FromWall(time.Now())) {
