@@ -661,11 +661,12 @@ func (k *checker) validityChanged(o *origin, during span) bool {
 }
 
 // newerSchemaUses reports whether a process with a higher schema than p may have had an entry for a key during a span.
-// Each time that entry is stored, refreshed or expires, the entry of p's schema becomes invalid.
+// Each time that entry is stored, refreshed or expires, the entry of p's schema becomes invalid. Of two structures, either can be first.
 func (k *checker) newerSchemaUses(p *process, name cacheName, key int, during span) bool {
 	during.start -= k.policy.TTL + max(0, k.policy.StaleTTL) + max(0, k.policy.NegativeTTL)
 	return slices.ContainsFunc(k.calls, func(c *call) bool {
-		return c.cache == name && c.concerns(key) && c.process.schema > p.schema && c.overlaps(during)
+		takesPrecedence := c.process.schema > p.schema || k.config.TwoStructures && c.process.schema != p.schema
+		return c.cache == name && c.concerns(key) && takesPrecedence && c.overlaps(during)
 	})
 }
 
