@@ -56,7 +56,6 @@ var coreModules = []string{
 	"github.com/cespare/xxhash/v2",
 	"github.com/dgraph-io/ristretto/v2",
 	"github.com/dunglas/httpsfv",    // structured header fields, without dependencies of its own
-	"github.com/huandu/go-clone",    // deep copies for package tables, without dependencies of its own
 	"github.com/klauspost/compress", // Zstandard, for Policy.CompressAbove: half the bytes of S2, many times the speed of compress/flate
 	"github.com/redis/go-redis/v9",
 	"go.opentelemetry.io/otel",
