@@ -31,7 +31,9 @@ func (c *Copier) New(v any) (s Source, err error) {
 // Copy returns a copy that the caller owns. It panics if a Func does.
 func (c *Copier) Copy(s Source) (any, error) {
 	copied := s.Value
-	if err := c.planOf(reflect.TypeFor[any](), nil).replace(reflect.ValueOf(&copied).Elem()); err != nil {
+	state := copying{depth: -1} // the interface that holds the value is no part of it
+	obstacle := state.deepen(c.planOf(reflect.TypeFor[any](), nil), unsafe.Pointer(&copied))
+	if err := state.finish(obstacle); err != nil {
 		return nil, err
 	}
 	return copied, nil
