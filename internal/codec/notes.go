@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"reflect"
 	"slices"
+	"strconv"
 	"strings"
 )
 
@@ -25,10 +26,12 @@ const (
 	labelNil       = "n"
 	labelSpaced    = "s"
 	labelLocation  = "z"
+	labelFloat     = "~" // one float64 among other numbers, with its text and its position in place of the path
 
 	noteDigits = " \t\n\r"
 
-	maxNotes      = 64
+	maxFloats     = 64 // each has a note of its own
+	maxNotes      = 2 * maxFloats
 	maxLabelBytes = 255
 )
 
@@ -36,7 +39,8 @@ type notes []note
 
 // takeNotes returns the notes for a value, in a fixed order. It fails if the value refers to itself.
 func takeNotes(v reflect.Value) (all notes, err error) {
-	var floats, otherNumbers bool
+	var floats []note
+	otherNumbers := false
 	add := func(n note) {
 		if len(n.label) <= maxLabelBytes && !slices.Contains(all, n) {
 			all = append(all, n)
@@ -45,10 +49,14 @@ func takeNotes(v reflect.Value) (all notes, err error) {
 	w := walker{tagKey: "json"}
 	w.visit = func(leaf reflect.Value, at place) (changed bool) {
 		switch {
+		case leaf.Kind() == reflect.Interface:
+			f, isFloat := leaf.Interface().(float64)
+			if isFloat && len(floats) < maxFloats {
+				floats = append(floats, note{floatLabel(f), at.position})
+			}
+			otherNumbers = otherNumbers || !isFloat && isNumber(leaf.Elem())
 		case isNumber(leaf):
-			isFloat := at.isDynamic && leaf.Type() == reflect.TypeFor[float64]()
-			floats = floats || isFloat
-			otherNumbers = otherNumbers || at.inInterface && !isFloat
+			otherNumbers = true
 		case leaf.Kind() == reflect.Struct:
 			if label := zoneLabel(timeOf(leaf)); label != "" {
 				add(note{label, at.path})
@@ -63,12 +71,18 @@ func takeNotes(v reflect.Value) (all notes, err error) {
 	}
 	w.walk(v, place{})
 
-	if floats && !otherNumbers {
+	switch {
+	case len(floats) == 0:
+	case !otherNumbers:
 		add(note{label: labelFloats})
+	case len(floats) < maxFloats:
+		all = append(all, floats...)
 	}
 	slices.SortFunc(all, func(a, b note) int { return cmp.Or(cmp.Compare(a.label, b.label), cmp.Compare(a.path, b.path)) })
 	return all[:min(len(all), maxNotes)], w.err
 }
+
+func floatLabel(f float64) string { return labelFloat + strconv.FormatFloat(f, 'g', -1, 64) }
 
 func (all notes) floats() bool { return slices.Contains(all, note{label: labelFloats}) }
 
@@ -79,6 +93,9 @@ func (all notes) apply(v reflect.Value) {
 	}
 	w := walker{tagKey: "json"}
 	w.visit = func(leaf reflect.Value, at place) (changed bool) {
+		if leaf.Kind() == reflect.Interface {
+			at.path = at.position
+		}
 		return leaf.CanSet() && slices.ContainsFunc(all, func(n note) bool { return n.path == at.path && n.applyTo(leaf) })
 	}
 	w.walk(v, place{})
@@ -87,6 +104,14 @@ func (all notes) apply(v reflect.Value) {
 // applyTo changes a value, unless the note does not fit it.
 func (n note) applyTo(leaf reflect.Value) (applied bool) {
 	switch leaf.Kind() {
+	case reflect.Interface:
+		number, _ := leaf.Interface().(json.Number)
+		f, err := number.Float64()
+		fits := err == nil && n.label == floatLabel(f)
+		if fits {
+			leaf.Set(reflect.ValueOf(f))
+		}
+		return fits
 	case reflect.Struct:
 		t, fits := inZone(timeOf(leaf), n.label)
 		if fits {

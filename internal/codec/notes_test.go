@@ -70,7 +70,7 @@ func TestCompare_ReportsALocationThatNoNoteRestores(t *testing.T) {
 	}
 }
 
-func TestNotes_RestoreFloatsUnlessThatWouldRoundAnotherNumber(t *testing.T) {
+func TestNotes_RestoreFloatsWithoutRoundingOtherNumbers(t *testing.T) {
 	floats := map[string]any{"whole": 19.0, "in": []any{0.1, "text"}}
 	if got, _ := decoded(t, floats); !reflect.DeepEqual(got, floats) {
 		t.Errorf("got %#v", got)
@@ -79,6 +79,11 @@ func TestNotes_RestoreFloatsUnlessThatWouldRoundAnotherNumber(t *testing.T) {
 		if lost := after(t, []any{0.5, id}); lost != "" {
 			t.Errorf("%T: lost %q", id, lost)
 		}
+	}
+	mixed := map[string]any{"user": 2, "score": 2.0, "in": []any{2, 2.0, 1e21}}
+	two := json.Number("2")
+	if got, _ := decoded(t, mixed); !reflect.DeepEqual(got, map[string]any{"user": two, "score": 2.0, "in": []any{two, 2.0, 1e21}}) {
+		t.Errorf("got %#v", got)
 	}
 	if got, _ := Default[any]().Decode([]byte("1.5")); got != json.Number("1.5") {
 		t.Errorf("a value without notes became %#v", got)

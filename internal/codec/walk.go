@@ -8,7 +8,7 @@ import (
 // walker visits the parts of a value that an encoder follows.
 type walker struct {
 	tagKey string // a field whose tag has "-" for it is omitted
-	// visit gets each time and byte slice, and the other scalars that are in interfaces. It may be nil.
+	// visit gets each time and byte slice, and the other scalars that are in interfaces. Where possible, it gets that interface. It may be nil.
 	visit func(leaf reflect.Value, at place) (changed bool)
 
 	open map[reference]bool // from trackedDepth on: true for those that lead to the present part, and false for those that are finished
@@ -18,9 +18,9 @@ type walker struct {
 // place describes where a part of a value is.
 type place struct {
 	path        pathHash
+	position    pathHash // the path with its indexes and string keys
 	depth       int
 	inInterface bool
-	isDynamic   bool // it is the value of an interface itself
 }
 
 // pathHash is the hash of the names of the fields that lead to a part. It is stored in notes.
@@ -75,7 +75,6 @@ func (w *walker) walk(v reflect.Value, at place) (changed bool) {
 		return w.visit != nil && v.CanInterface() && kind != reflect.Array && w.visit(v, at)
 	}
 
-	at.isDynamic = false
 	switch {
 	case kind == reflect.Struct:
 		return w.walkFields(v, at)
@@ -104,7 +103,9 @@ func (w *walker) walk(v reflect.Value, at place) (changed bool) {
 	switch kind {
 	case reflect.Interface:
 		at.inInterface = true
-		at.isDynamic = true
+		if isScalar(v.Elem().Kind()) {
+			return w.visit != nil && v.CanInterface() && w.visit(v, at)
+		}
 		return w.walk(v.Elem(), at)
 	case reflect.Pointer:
 		return w.walk(v.Elem(), at)
@@ -125,6 +126,7 @@ func (w *walker) walkFields(v reflect.Value, at place) (changed bool) {
 		}
 		inner := at
 		inner.path = at.path.field(f.Name)
+		inner.position = at.position.field(f.Name)
 		changed = w.walk(v.Field(f.Index[0]), inner) || changed
 	}
 	return changed
@@ -135,7 +137,9 @@ func (w *walker) walkElements(list reflect.Value, at place) (changed bool) {
 		return false
 	}
 	for i := range list.Len() {
-		changed = w.walk(list.Index(i), at) || changed
+		inner := at
+		inner.position = (at.position + pathHash(i)).field("")
+		changed = w.walk(list.Index(i), inner) || changed
 	}
 	return changed
 }
@@ -146,11 +150,17 @@ func (w *walker) walkEntries(m reflect.Value, at place) (changed bool) {
 	if skipped || !m.CanInterface() {
 		return false
 	}
+	key := reflect.New(m.Type().Key()).Elem()
 	element := reflect.New(m.Type().Elem()).Elem()
 	for entry := m.MapRange(); entry.Next(); {
+		key.SetIterKey(entry)
 		element.SetIterValue(entry)
-		if w.walk(element, at) {
-			m.SetMapIndex(entry.Key(), element)
+		inner := at
+		if key.Kind() == reflect.String {
+			inner.position = at.position.field(key.String())
+		}
+		if w.walk(element, inner) {
+			m.SetMapIndex(key, element)
 			changed = true
 		}
 	}

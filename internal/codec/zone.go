@@ -2,6 +2,7 @@ package codec
 
 import (
 	"reflect"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -15,7 +16,7 @@ func timeAt(v reflect.Value) *time.Time { return (*time.Time)(v.Addr().UnsafePoi
 
 func timeOf(v reflect.Value) time.Time { return *timeAt(addressable(v)) }
 
-// zoneLabel identifies the rules of a time's location, for a note. It is empty for UTC under any name, and for time.Time{}.
+// zoneLabel identifies the rules of a time's location, for a note. It is empty for UTC under any name.
 func zoneLabel(t time.Time) string {
 	if t.Location() == time.UTC {
 		return ""
@@ -27,8 +28,33 @@ func zoneLabel(t time.Time) string {
 		return ""
 	case start.IsZero() && end.IsZero():
 		return labelFixedZone + strconv.Itoa(offset) + " " + abbreviation
+	case t.Location().String() == unnamedLocal:
+		return labelLocation + localRules()
 	}
 	return labelLocation + t.Location().String()
+}
+
+// unnamedLocal is the name of a zone that comes from /etc/localtime, which differs between machines.
+const unnamedLocal = "Local"
+
+// localRules identifies the local zone by its offsets in summer and winter.
+var localRules = sync.OnceValue(func() string {
+	hash := pathHash(0)
+	for month := 0; month < 12*70; month += 6 {
+		_, offset := time.Date(1970, time.Month(1+month), 15, 0, 0, 0, 0, time.UTC).Local().Zone()
+		hash = hash.field(strconv.Itoa(offset))
+	}
+	return "@" + strconv.FormatUint(uint64(hash), 36)
+})
+
+// KnowsLocations reports whether this process has the location of each time in an encoding of the default codec. Otherwise such a time is
+// decoded with a fixed offset.
+func KnowsLocations(data []byte) bool {
+	_, all := cutNotes(data)
+	return !slices.ContainsFunc(all, func(n note) bool {
+		name, named := strings.CutPrefix(n.label, labelLocation)
+		return named && locationNamed(name) == nil
+	})
 }
 
 // sameTime reports whether two times are the same instant under the same rules. It ignores their monotonic clock readings.
@@ -74,7 +100,7 @@ var locations sync.Map // a name to the result of locationNamed
 
 // locationNamed returns nil if this machine lacks the location.
 func locationNamed(name string) *time.Location {
-	if name == time.Local.String() {
+	if name == time.Local.String() || name == localRules() {
 		return time.Local
 	}
 	known, ok := locations.Load(name)

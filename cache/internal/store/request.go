@@ -58,7 +58,9 @@ type Lookup struct {
 	Unreadable bool
 	// OlderSchema means that StateMiss is due to an entry with a lower schema.
 	OlderSchema bool
-	// UnknownStructure means that StateFound is a value that can be loaded again, and that its entry does not tell which fields it has.
+	// Reloadable means that StateFound is a value that has a source.
+	Reloadable bool
+	// UnknownStructure means that the entry of such a value does not tell which fields it has.
 	UnknownStructure bool
 
 	// Entry is set for StateFound if the store keeps decoded entries. The methods for encoded ones then do not apply.

@@ -25,7 +25,7 @@ func (c *Converter) Decode(item *tiers.Item, stored *store.Lookup, inner trackin
 		return Decoded{Verdict: validity.Invalid}, err
 	}
 
-	if stored.UnknownStructure && !c.isComplete(row, payload) {
+	if stored.Reloadable && !c.equalsLoaded(stored, row, payload) {
 		return Decoded{Verdict: validity.Invalid}, nil
 	}
 
@@ -45,11 +45,16 @@ func (c *Converter) Decode(item *tiers.Item, stored *store.Lookup, inner trackin
 	return Decoded{Row: row, Payload: payload, Verdict: verdict}, nil
 }
 
-// isComplete reports whether this process would have stored a payload from v0.7.0 or earlier. Those releases did not record the fields of
-// the type, and stored values that the codec had changed. Only JSON is known to encode a value in the same way twice.
-func (c *Converter) isComplete(row *base.Row, payload []byte) bool {
+// equalsLoaded reports false if a decoded value may differ from the one that its process has loaded.
+//
+// v0.7.0 and earlier did not record the fields of the type, and stored values that the codec had changed. Their payload must be the one that
+// this process would store. Only JSON is known to encode a value in the same way twice.
+func (c *Converter) equalsLoaded(stored *store.Lookup, row *base.Row, payload []byte) bool {
 	if !c.Values.JSON {
 		return true
+	}
+	if !stored.UnknownStructure {
+		return codec.KnowsLocations(payload)
 	}
 	again, err := c.encodePayload(row)
 	return err == nil && !c.omitsFields && codec.SameJSON(again, payload)

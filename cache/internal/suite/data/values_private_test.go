@@ -226,7 +226,7 @@ func TestValues_OnlyCopyIsRefusedOnlyForALoss(t *testing.T) {
 		c := MustNew[string, session](t, client, "session", nil, cache.Granting(time.Hour))
 		harmless := session{Values: map[string]any{"user": 7, "score": 1.5, "tags": []string{"a"}}, Roles: []string{}, Raw: []byte(`{ "a": "<" }`), Since: time.Now(), Memo: "x"}
 		MustDo(t, c.Set(ctx, "k", harmless))
-		if got := Must(c.Get(ctx, "k")); got.Values["user"] != json.Number("7") || got.Memo != "" {
+		if got := Must(c.Get(ctx, "k")); got.Values["user"] != json.Number("7") || got.Values["score"] != 1.5 || got.Memo != "" {
 			t.Errorf("got %+v", got)
 		}
 		for _, lossy := range []session{{Token: "x"}, {Roles: []string{"\xff"}}, {Values: map[string]any{"at": time.Now()}}} {

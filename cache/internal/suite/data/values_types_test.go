@@ -146,3 +146,28 @@ func TestTypes_ValuesOfGo126(t *testing.T) {
 		}
 	}
 }
+
+// The writer of an entry may have another zone in /etc/localtime, or tzdata that the reader lacks.
+func TestTypes_TimeInAnUnknownLocationIsLoadedAgain(t *testing.T) {
+	at := time.Unix(1e9, 0).In(Must(time.LoadLocation("Asia/Tokyo")))
+	load, _ := counting(at)
+	for _, loader := range []cache.Loader[string, time.Time]{load, nil} {
+		c := NewCache(t, OpenPeer(t, NewNamespace(t)), loader, withoutLocalTier)
+		MustDo(t, c.Set(t.Context(), "k", at))
+		admin, key := redistest.Shared(t).Admin(), PhysicalKey(t, c, "k")
+		stored := admin.Get(t.Context(), key).Val()
+		const lastLetter = 3 * 4 // characters from the end of the notes
+		unknown := stored[:len(stored)-lastLetter] + "\t\t\t\t" + stored[len(stored)-lastLetter+4:]
+		MustDo(t, admin.Set(t.Context(), key, unknown, time.Hour).Err())
+
+		want := "2001-09-09 10:46:40 +0900 JST"
+		if loader == nil { // the only copy keeps its instant and offset
+			want = "2001-09-09T10:46:40+09:00"
+		}
+		r := Must(c.GetResult(t.Context(), "k"))
+		matches := r.Value.String() == want || r.Value.Format(time.RFC3339) == want
+		if !matches || (r.Tier == cache.TierLoader) != (loader != nil) {
+			t.Errorf("got %v from %v, want %s", r.Value, r.Tier, want)
+		}
+	}
+}
