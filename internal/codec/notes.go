@@ -3,10 +3,10 @@ package codec
 import (
 	"bytes"
 	"cmp"
+	"encoding/binary"
 	"encoding/json"
 	"reflect"
 	"slices"
-	"strconv"
 	"strings"
 )
 
@@ -26,12 +26,10 @@ const (
 	labelNil       = "n"
 	labelSpaced    = "s"
 	labelLocation  = "z"
-	labelFloat     = "~" // one float64 among other numbers, with its text and its position in place of the path
+	labelFloat     = "~" // one float64 among other numbers, followed by its position; it has no path
 
 	noteDigits = " \t\n\r"
 
-	maxFloats     = 64 // each has a note of its own
-	maxNotes      = 2 * maxFloats
 	maxLabelBytes = 255
 )
 
@@ -39,10 +37,12 @@ type notes []note
 
 // takeNotes returns the notes for a value, in a fixed order. It fails if the value refers to itself.
 func takeNotes(v reflect.Value) (all notes, err error) {
-	var floats []note
+	var floats []positionHash
 	otherNumbers := false
+	taken := map[note]bool{}
 	add := func(n note) {
-		if len(n.label) <= maxLabelBytes && !slices.Contains(all, n) {
+		if len(n.label) <= maxLabelBytes && !taken[n] {
+			taken[n] = true
 			all = append(all, n)
 		}
 	}
@@ -50,9 +50,9 @@ func takeNotes(v reflect.Value) (all notes, err error) {
 	w.visit = func(leaf reflect.Value, at place) (changed bool) {
 		switch {
 		case leaf.Kind() == reflect.Interface:
-			f, isFloat := leaf.Interface().(float64)
-			if isFloat && len(floats) < maxFloats {
-				floats = append(floats, note{floatLabel(f), at.position})
+			_, isFloat := leaf.Interface().(float64)
+			if isFloat {
+				floats = append(floats, at.position)
 			}
 			otherNumbers = otherNumbers || !isFloat && isNumber(leaf.Elem())
 		case isNumber(leaf):
@@ -75,14 +75,18 @@ func takeNotes(v reflect.Value) (all notes, err error) {
 	case len(floats) == 0:
 	case !otherNumbers:
 		add(note{label: labelFloats})
-	case len(floats) < maxFloats:
-		all = append(all, floats...)
+	default:
+		for _, position := range floats {
+			add(floatNote(position))
+		}
 	}
 	slices.SortFunc(all, func(a, b note) int { return cmp.Or(cmp.Compare(a.label, b.label), cmp.Compare(a.path, b.path)) })
-	return all[:min(len(all), maxNotes)], w.err
+	return all, w.err
 }
 
-func floatLabel(f float64) string { return labelFloat + strconv.FormatFloat(f, 'g', -1, 64) }
+func floatNote(position positionHash) note {
+	return note{label: string(binary.BigEndian.AppendUint64([]byte(labelFloat), uint64(position)))}
+}
 
 func (all notes) floats() bool { return slices.Contains(all, note{label: labelFloats}) }
 
@@ -91,27 +95,40 @@ func (all notes) apply(v reflect.Value) {
 	if len(all) == 0 || len(all) == 1 && all.floats() {
 		return
 	}
+	// The notes of floats have the last label, and are sorted.
+	first, _ := slices.BinarySearchFunc(all, labelFloat, compareLabel)
+	byPath, floats := all[:first], all[first:]
+
 	w := walker{tagKey: "json"}
 	w.visit = func(leaf reflect.Value, at place) (changed bool) {
-		if leaf.Kind() == reflect.Interface {
-			at.path = at.position
+		if !leaf.CanSet() {
+			return false
 		}
-		return leaf.CanSet() && slices.ContainsFunc(all, func(n note) bool { return n.path == at.path && n.applyTo(leaf) })
+		if leaf.Kind() == reflect.Interface {
+			_, noted := slices.BinarySearchFunc(floats, floatNote(at.position).label, compareLabel)
+			return noted && restoreFloat(leaf)
+		}
+		return slices.ContainsFunc(byPath, func(n note) bool { return n.path == at.path && n.applyTo(leaf) })
 	}
 	w.walk(v, place{})
+}
+
+func compareLabel(n note, label string) int { return cmp.Compare(n.label, label) }
+
+// restoreFloat replaces the json.Number in an interface with a float64.
+func restoreFloat(holder reflect.Value) (restored bool) {
+	number, _ := holder.Interface().(json.Number)
+	f, err := number.Float64()
+	if err != nil {
+		return false
+	}
+	holder.Set(reflect.ValueOf(f))
+	return true
 }
 
 // applyTo changes a value, unless the note does not fit it.
 func (n note) applyTo(leaf reflect.Value) (applied bool) {
 	switch leaf.Kind() {
-	case reflect.Interface:
-		number, _ := leaf.Interface().(json.Number)
-		f, err := number.Float64()
-		fits := err == nil && n.label == floatLabel(f)
-		if fits {
-			leaf.Set(reflect.ValueOf(f))
-		}
-		return fits
 	case reflect.Struct:
 		t, fits := inZone(timeOf(leaf), n.label)
 		if fits {

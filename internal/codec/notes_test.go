@@ -204,3 +204,59 @@ func TestStructure_DependsOnFieldsButNotOnNamesOfTypes(t *testing.T) {
 		seen[of(v)] = v
 	}
 }
+
+// Whole floats and integers have the same JSON, so only their positions tell them apart.
+func TestNotes_RestoreAnyNumberOfFloatsBesideIntegers(t *testing.T) {
+	type value struct {
+		Rows [][]any
+		ByID map[int]any
+	}
+	build := func(integer any) value {
+		v := value{Rows: make([][]any, 300), ByID: map[int]any{1: integer, 2: 1.0}}
+		for i := range v.Rows {
+			for j := range 100 {
+				v.Rows[i] = append(v.Rows[i], []any{integer, 1.0, 1.0}[(i+j)%3])
+			}
+		}
+		return v
+	}
+	if got, _ := decoded(t, build(1)); !reflect.DeepEqual(got, build(json.Number("1"))) {
+		t.Error("a number has another type")
+	}
+}
+
+// Havana has the offsets of New York in January and July, but changes between them at other times.
+func TestRulesOf_TellsZonesApartWithoutTheirNames(t *testing.T) {
+	names := map[string]string{}
+	for _, name := range []string{"UTC", "America/New_York", "America/Havana", "Europe/London", "Africa/Lagos", "Europe/Paris", "Asia/Tokyo"} {
+		rules := rulesOf(location(t, name))
+		if other, again := names[rules]; again || rules != rulesOf(location(t, name)) {
+			t.Errorf("%s has the rules of %q, or no stable ones", name, other)
+		}
+		names[rules] = name
+	}
+	if locationNamed(rulesOf(time.Local)) != time.Local || locationNamed(rulesOf(time.FixedZone("", 7))) != nil {
+		t.Error("only the rules of this process must name its zone")
+	}
+}
+
+// Compact tzdata has a rule in place of the recent transitions. This file has only that.
+func TestRulesOf_EndsForAZoneWithOnlyARule(t *testing.T) {
+	const header = "TZif2" + "\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00"
+	counts := func(transitions string) string {
+		return strings.Repeat("\x00", 15) + transitions + "\x00\x00\x00\x01\x00\x00\x00\x04"
+	}
+	const zone, transition = "\x00\x00\x00\x00\x00\x00GMT\x00", "\xff\xff\xff\xff\x00\x00\x00\x00\x00"
+	rules := map[string]bool{}
+	for _, rule := range []string{"GMT0BST,M3.5.0/1,M10.5.0", "GMT0BST,M3.5.0/2,M10.5.0"} {
+		data := header + counts("\x00") + zone + header + counts("\x01") + transition + zone + "\n" + rule + "\n"
+		l, err := time.LoadLocationFromTZData("Local", []byte(data))
+		if err != nil {
+			t.Fatal(err)
+		}
+		rules[rulesOf(l)] = true
+	}
+	if len(rules) != 2 {
+		t.Error("zones that change at different hours have the same rules")
+	}
+}

@@ -1,8 +1,12 @@
 package codec
 
 import (
+	"encoding/binary"
+	"fmt"
 	"reflect"
 	"unsafe"
+
+	"github.com/cespare/xxhash/v2"
 )
 
 // walker visits the parts of a value that an encoder follows.
@@ -18,7 +22,7 @@ type walker struct {
 // place describes where a part of a value is.
 type place struct {
 	path        pathHash
-	position    pathHash // the path with its indexes and string keys
+	position    positionHash
 	depth       int
 	inInterface bool
 }
@@ -31,6 +35,23 @@ func (h pathHash) field(name string) pathHash {
 		h = h*31 + pathHash(name[i])
 	}
 	return h*31 + '.'
+}
+
+// positionHash is the hash of the fields, indexes and keys that lead to a part. It is stored in notes.
+type positionHash uint64
+
+func (h positionHash) step(n uint64) positionHash {
+	var both [16]byte
+	binary.BigEndian.PutUint64(both[:], uint64(h))
+	binary.BigEndian.PutUint64(both[8:], n)
+	return positionHash(xxhash.Sum64(both[:]))
+}
+
+func (h positionHash) key(key reflect.Value) positionHash {
+	if key.Kind() == reflect.String {
+		return h.step(xxhash.Sum64String(key.String()))
+	}
+	return h.step(xxhash.Sum64String(fmt.Sprint(key)))
 }
 
 type reference struct {
@@ -126,7 +147,7 @@ func (w *walker) walkFields(v reflect.Value, at place) (changed bool) {
 		}
 		inner := at
 		inner.path = at.path.field(f.Name)
-		inner.position = at.position.field(f.Name)
+		inner.position = at.position.step(xxhash.Sum64String(f.Name))
 		changed = w.walk(v.Field(f.Index[0]), inner) || changed
 	}
 	return changed
@@ -138,7 +159,7 @@ func (w *walker) walkElements(list reflect.Value, at place) (changed bool) {
 	}
 	for i := range list.Len() {
 		inner := at
-		inner.position = (at.position + pathHash(i)).field("")
+		inner.position = at.position.step(uint64(i))
 		changed = w.walk(list.Index(i), inner) || changed
 	}
 	return changed
@@ -156,9 +177,7 @@ func (w *walker) walkEntries(m reflect.Value, at place) (changed bool) {
 		key.SetIterKey(entry)
 		element.SetIterValue(entry)
 		inner := at
-		if key.Kind() == reflect.String {
-			inner.position = at.position.field(key.String())
-		}
+		inner.position = at.position.key(key)
 		if w.walk(element, inner) {
 			m.SetMapIndex(key, element)
 			changed = true

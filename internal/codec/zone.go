@@ -28,7 +28,7 @@ func zoneLabel(t time.Time) string {
 		return ""
 	case start.IsZero() && end.IsZero():
 		return labelFixedZone + strconv.Itoa(offset) + " " + abbreviation
-	case t.Location().String() == unnamedLocal:
+	case t.Location() == time.Local && time.Local.String() == unnamedLocal:
 		return labelLocation + localRules()
 	}
 	return labelLocation + t.Location().String()
@@ -37,15 +37,27 @@ func zoneLabel(t time.Time) string {
 // unnamedLocal is the name of a zone that comes from /etc/localtime, which differs between machines.
 const unnamedLocal = "Local"
 
-// localRules identifies the local zone by its offsets in summer and winter.
-var localRules = sync.OnceValue(func() string {
-	hash := pathHash(0)
-	for month := 0; month < 12*70; month += 6 {
-		_, offset := time.Date(1970, time.Month(1+month), 15, 0, 0, 0, 0, time.UTC).Local().Zone()
-		hash = hash.field(strconv.Itoa(offset))
+var localRules = sync.OnceValue(func() string { return rulesOf(time.Local) })
+
+// rulesOf identifies a location by its transitions from 1970 to 2036.
+func rulesOf(location *time.Location) string {
+	var hash positionHash
+	previous := 0
+	for t := time.Unix(0, 0).In(location); !t.IsZero() && t.Year() < 2037; {
+		_, offset := t.Zone()
+		if offset != previous { // in compact tzdata, a zone also ends with each year
+			hash = hash.step(uint64(t.Unix())).step(uint64(offset))
+		}
+		previous = offset
+
+		_, end := t.ZoneBounds()
+		if !end.IsZero() && !end.After(t) { // as on the last day of a leap year in that form
+			end = t.Add(24 * time.Hour)
+		}
+		t = end
 	}
 	return "@" + strconv.FormatUint(uint64(hash), 36)
-})
+}
 
 // KnowsLocations reports whether this process has the location of each time in an encoding of the default codec. Otherwise such a time is
 // decoded with a fixed offset.
