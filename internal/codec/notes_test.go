@@ -4,6 +4,7 @@ import (
 	"database/sql"
 	"encoding/json"
 	"errors"
+	"net/netip"
 	"reflect"
 	"strings"
 	"testing"
@@ -258,5 +259,24 @@ func TestRulesOf_EndsForAZoneWithOnlyARule(t *testing.T) {
 	}
 	if len(rules) != 2 {
 		t.Error("zones that change at different hours have the same rules")
+	}
+}
+
+// Finding the position of a value must not follow its key, which can lead to a cycle.
+func TestWalk_DoesNotFollowTheKeyOfAMap(t *testing.T) {
+	type owner struct{ attributes map[string]any }
+	key := &owner{map[string]any{}}
+	key.attributes["self"] = key.attributes
+	v := map[*owner]any{key: 1.5}
+	if err := CheckAcyclic(reflect.ValueOf(v), "msgpack"); err != nil {
+		t.Error(err)
+	}
+	if _, err := Default[map[*owner]any]().Append(nil, v); err == nil {
+		t.Error("JSON has accepted a pointer as a key")
+	}
+
+	a, b := netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("192.0.2.2")
+	if got, _ := decoded(t, map[netip.Addr]any{a: 1, b: 1.0}); got[a] != json.Number("1") || got[b] != 1.0 {
+		t.Errorf("got %#v", got)
 	}
 }

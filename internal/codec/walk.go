@@ -1,8 +1,8 @@
 package codec
 
 import (
+	"encoding"
 	"encoding/binary"
-	"fmt"
 	"reflect"
 	"unsafe"
 
@@ -47,11 +47,23 @@ func (h positionHash) step(n uint64) positionHash {
 	return positionHash(xxhash.Sum64(both[:]))
 }
 
+// key tells apart the keys that JSON can store. It reads no other key, because one can lead to a cycle.
 func (h positionHash) key(key reflect.Value) positionHash {
-	if key.Kind() == reflect.String {
+	switch {
+	case key.Kind() == reflect.String:
 		return h.step(xxhash.Sum64String(key.String()))
+	case key.CanInt():
+		return h.step(uint64(key.Int()))
+	case key.CanUint():
+		return h.step(key.Uint())
 	}
-	return h.step(xxhash.Sum64String(fmt.Sprint(key)))
+	marshaler, isText := reflect.TypeAssert[encoding.TextMarshaler](key)
+	isNil := key.Kind() == reflect.Pointer && key.IsNil()
+	if !isText || isNil {
+		return h
+	}
+	text, _ := marshaler.MarshalText() // the encoder reports an error
+	return h.step(xxhash.Sum64(text))
 }
 
 type reference struct {
@@ -177,7 +189,9 @@ func (w *walker) walkEntries(m reflect.Value, at place) (changed bool) {
 		key.SetIterKey(entry)
 		element.SetIterValue(entry)
 		inner := at
-		inner.position = at.position.key(key)
+		if w.visit != nil { // another codec may not call the methods of a key
+			inner.position = at.position.key(key)
+		}
 		if w.walk(element, inner) {
 			m.SetMapIndex(key, element)
 			changed = true
