@@ -53,6 +53,12 @@ func (a *assignment) remove(_ context.Context, _ *kgo.Client, removed map[string
 	}
 }
 
+func (a *assignment) owns(partition topicPartition) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.mine[partition]
+}
+
 // setPartitions records the partitions that exist.
 func (a *assignment) setPartitions(all []topicPartition) {
 	a.mu.Lock()

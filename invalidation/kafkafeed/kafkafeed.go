@@ -101,7 +101,7 @@ func New(config Config) (*Feed, error) {
 			options = with
 		}
 	}
-	s := &source{options: options, topics: slices.Clone(config.Topics), group: config.Group, formats: formats{config.Decode, config.TableOf, primaryKeys}}
+	s := &source{options: options, topics: slices.Clone(config.Topics), group: config.Group, gaps: gaps{}, formats: formats{config.Decode, config.TableOf, primaryKeys}}
 	s.origin = feedhook.Origin(fmt.Sprintf("%q %q", slices.Sorted(slices.Values(config.Brokers)), slices.Sorted(slices.Values(config.Topics))))
 	return feed.New(s, feed.Config{Name: config.Group, Telemetry: config.Telemetry, Logger: config.Logger})
 }

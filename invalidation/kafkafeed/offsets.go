@@ -3,7 +3,7 @@ package kafkafeed
 import (
 	"context"
 	"errors"
-	"sync"
+	"fmt"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -45,72 +45,50 @@ func commit(ctx context.Context, client *kgo.Client, all offsets) (failed error)
 	return failed
 }
 
-// gaps holds the partitions that may have lost records, with the offsets at which they resume.
-type gaps struct {
-	mu   sync.Mutex
-	from offsets // guarded by mu
-}
-
-func (g *gaps) take() offsets {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	from := g.from
-	g.from = nil
-	return from
-}
-
-// find returns where to start reading newly assigned partitions. A committed offset that is
-// missing, deleted or beyond the end of the log is a gap, and the partition is read from shortly
-// before now.
-func (g *gaps) find(ctx context.Context, admin *kadm.Client, committed map[string]map[int32]kgo.Offset) (map[string]map[int32]kgo.Offset, error) {
-	if len(committed) == 0 { // the requests below would cover all topics
-		return committed, nil
+// listEnds returns the end offsets of partitions. After an error, it also returns those that are known. The method
+// of kadm would wait for every partition of a topic, also for one without a leader.
+func listEnds(ctx context.Context, client *kgo.Client, partitions []topicPartition) (ends kadm.ListedOffsets, failed error) {
+	byTopic := map[string][]kmsg.ListOffsetsRequestTopicPartition{}
+	for _, p := range partitions {
+		const latest, anyEpoch = -1, -1
+		byTopic[p.topic] = append(byTopic[p.topic], kmsg.ListOffsetsRequestTopicPartition{Partition: p.partition, Timestamp: latest, CurrentLeaderEpoch: anyEpoch})
 	}
-	var topics []string
-	for topic := range committed {
-		topics = append(topics, topic)
+	request := kmsg.NewPtrListOffsetsRequest()
+	ends = kadm.ListedOffsets{}
+	for topic, partitions := range byTopic {
+		request.Topics = append(request.Topics, kmsg.ListOffsetsRequestTopic{Topic: topic, Partitions: partitions})
+		ends[topic] = map[int32]kadm.ListedOffset{}
 	}
-	first, err := admin.ListStartOffsets(ctx, topics...)
-	if err != nil {
-		return nil, err
-	}
-	recent, err := admin.ListOffsetsAfterMilli(ctx, time.Now().Add(-overlap).UnixMilli(), topics...)
-	if err != nil {
-		return nil, err
-	}
-	ends, err := admin.ListEndOffsets(ctx, topics...)
-	if err := errors.Join(err, first.Error(), recent.Error(), ends.Error()); err != nil {
-		return nil, err
-	}
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	for topic, partitions := range committed {
-		for partition, offset := range partitions {
-			end, _ := ends.Lookup(topic, partition)
-			start, known := first.Lookup(topic, partition)
-			at := offset.EpochOffset().Offset
-			deleted := known && at < start.Offset
-			if at >= 0 && at <= end.Offset && !deleted {
-				continue
+	ctx, cancel := context.WithTimeout(ctx, lagTimeout)
+	defer cancel()
+	for _, shard := range client.RequestSharded(ctx, request) {
+		if shard.Err != nil {
+			failed = shard.Err
+			continue
+		}
+		for _, topic := range shard.Resp.(*kmsg.ListOffsetsResponse).Topics {
+			for _, p := range topic.Partitions {
+				if err := kerr.ErrorForCode(p.ErrorCode); err != nil {
+					failed = partitionError(topic.Topic, p.Partition, err)
+				} else if ends[topic.Topic] != nil {
+					ends[topic.Topic][p.Partition] = kadm.ListedOffset{Topic: topic.Topic, Partition: p.Partition, Offset: p.Offset, LeaderEpoch: p.LeaderEpoch}
+				}
 			}
-			from, _ := recent.Lookup(topic, partition)
-			partitions[partition] = kgo.NewOffset().At(from.Offset)
-			g.from.set(topic, partition, kgo.EpochOffset{Epoch: -1, Offset: from.Offset})
 		}
 	}
-	return committed, nil
+	return ends, failed
+}
+
+func partitionError(topic string, partition int32, err error) error {
+	return fmt.Errorf("partition %d of %s: %w", partition, topic, err)
 }
 
 // lag returns the age of the oldest record that the group has not committed, whichever instance should read it.
-func (s *source) lag(ctx context.Context, admin *kadm.Client, group string, topics []string) (time.Duration, error) {
+func (s *session) lag(ctx context.Context, ends kadm.ListedOffsets) (time.Duration, error) {
 	ctx, cancel := context.WithTimeout(ctx, lagTimeout)
 	defer cancel()
-	committed, err := admin.FetchOffsets(ctx, group)
+	committed, err := s.admin.FetchOffsets(ctx, s.group)
 	if err != nil && !errors.Is(err, kerr.GroupIDNotFound) {
-		return 0, explain(err)
-	}
-	ends, err := admin.ListEndOffsets(ctx, topics...)
-	if err := errors.Join(err, ends.Error()); err != nil {
 		return 0, explain(err)
 	}
 	return s.backlog.Observe(ends, func(sample kadm.ListedOffsets) bool {

@@ -181,6 +181,9 @@ func TestLag_GrowsAcrossSessions_Long(t *testing.T) {
 func TestCaughtUp_AfterATransactionMarker(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
+	_, stop := w.run(t)
+	w.awaitCommitted(t)
+	stop()
 	producer, err := kgo.NewClient(kgo.SeedBrokers(w.kafka.ListenAddrs()...), kgo.TransactionalID("debezium"))
 	must(t, err)
 	defer producer.Close()

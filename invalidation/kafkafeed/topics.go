@@ -29,6 +29,9 @@ type topics struct {
 	existing, missing []string // of names
 	unread            []string // likely topics of partitions that Config.TableOf does not map
 	discovered        time.Time
+
+	led        []topicPartition // the partitions that have a leader
+	leaderless error            // names one of the others
 }
 
 // discoverEvery is how often all topics of the cluster are listed if Config.TableOf is not set.
@@ -51,13 +54,20 @@ func (t *topics) check(ctx context.Context) error {
 	}
 	t.existing = nil
 	t.missing = nil
+	t.led = nil
+	t.leaderless = nil
 	var partitions []topicPartition
 	for _, topic := range details.Sorted() {
 		switch {
 		case topic.Err == nil:
 			t.existing = append(t.existing, topic.Topic)
-			for partition := range topic.Partitions {
-				partitions = append(partitions, topicPartition{topic.Topic, partition})
+			for number, details := range topic.Partitions {
+				partitions = append(partitions, topicPartition{topic.Topic, number})
+				if details.Leader < 0 {
+					t.leaderless = partitionError(topic.Topic, number, kerr.LeaderNotAvailable)
+				} else {
+					t.led = append(t.led, topicPartition{topic.Topic, number})
+				}
 			}
 		case !errors.Is(topic.Err, kerr.UnknownTopicOrPartition):
 			return explain(topic.Err)
