@@ -35,7 +35,7 @@ func build[K comparable, V any](client *clientState, name string, loader Loader[
 		coder = codec.Default[V]()
 	}
 
-	c := &typedCache[K, V]{clone: h.Clone}
+	c := &typedCache[K, V]{clone: h.Clone, notFound: notFoundError(h.NotFoundError)}
 	if h.Clone == nil && !policy.LocalOnly {
 		c.copier = deepcopy.For[V]()
 	}
@@ -66,7 +66,7 @@ func untypedValues[K comparable, V any](coder Codec[V], h Hooks[K, V]) base.Valu
 	values := base.Values{
 		Type:      reflect.TypeFor[V](),
 		RowSize:   unsafe.Sizeof(local.Row[K, V]{}),
-		NotFound:  h.NotFound,
+		NotFound:  recognizer(h.NotFound, h.NotFoundError),
 		Transient: h.Transient,
 		NewRow: func(key base.Key, from *base.Row) *base.Row {
 			row := new(local.Row[K, V])
@@ -159,7 +159,7 @@ func (s *settings) check() error {
 	case s.policy.AuditRate > 0 && s.policy.LocalOnly && s.values.Equal == nil:
 		return option.Refuse("Hooks.Equal", "nil", "is required to audit a cache with Policy.LocalOnly, because the values are never encoded")
 	}
-	return nil
+	return option.Printable("the name", s.name)
 }
 
 // init creates the key encoder and the core of a cache.

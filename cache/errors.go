@@ -218,3 +218,19 @@ type unprefixed struct{ err error }
 
 func (e unprefixed) Unwrap() error { return e.err }
 func (e unprefixed) Error() string { return strings.TrimPrefix(fmt.Sprint(e.err), prefix) }
+
+// notFoundError returns the error that callers get for a missing row, given Hooks.NotFoundError.
+func notFoundError(ofDriver error) error {
+	if ofDriver == nil {
+		return ErrNotFound
+	}
+	return fmt.Errorf("%w: %w", ErrNotFound, ofDriver)
+}
+
+// recognizer combines Hooks.NotFound and Hooks.NotFoundError.
+func recognizer(matches func(error) bool, ofDriver error) func(error) bool {
+	if ofDriver == nil {
+		return matches
+	}
+	return func(err error) bool { return errors.Is(err, ofDriver) || matches != nil && matches(err) }
+}

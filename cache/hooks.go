@@ -79,11 +79,15 @@ type Hooks[K comparable, V any] struct {
 	// Cost returns the size of a local entry in bytes. Default: an estimate of its heap size.
 	Cost func(V) int64
 
-	// NotFound reports whether a loader's error, such as gorm.ErrRecordNotFound, means that the row
-	// does not exist. The error is then handled like ErrNotFound.
+	// NotFoundError is the driver's error for a missing row, such as gorm.ErrRecordNotFound. A loader's error that
+	// wraps it is handled like ErrNotFound. Callers get an error for each missing row that errors.Is matches with both.
 	//
 	// Default: none. An error that wraps sql.ErrNoRows (as pgx.ErrNoRows does) is then returned to the
 	// caller and removes any stale value, but is not cached.
+	NotFoundError error
+
+	// NotFound recognizes further errors of a loader that mean a missing row, as ent.IsNotFound does. Callers do not get
+	// that error, because a cached result cannot have it. Default: none.
 	NotFound func(error) bool
 
 	// BackgroundContext adds the values that the loader needs, such as a tenant, to the context of a load that

@@ -36,7 +36,7 @@ type IndexHooks[S comparable] struct {
 // key, and keyOf returns the secondary key of a row. At most one IndexHooks may be passed.
 //
 // find reports a missing row like a [Single] loader. By default that result is not cached, so a new row is
-// found immediately. The index has the policy and Hooks.NotFound of rows, and appears in metrics as the
+// found immediately. The index has the policy and the not-found hooks of rows, and appears in metrics as the
 // cache "<cache>/<name>".
 func NewIndex[S, K comparable, V any](rows *Cache[K, V], name string, find func(context.Context, S) (K, error), keyOf func(V) S, hooks ...IndexHooks[S]) (*Index[S, K, V], error) {
 	return (&typedIndex[S, K, V]{rows: typedOf(rows), keyOf: keyOf}).open(name, find, hooks)

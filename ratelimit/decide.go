@@ -104,17 +104,17 @@ func (l *Limiter) decide(ctx context.Context, calls []*call) error {
 	resets := l.refusals.resets.Load()
 	var commands []*transport.Command
 	for _, c := range calls {
-		if c.onlyShadow() {
+		switch {
+		case c.onlyShadow():
 			c.result = Result{Allowed: true, Source: SourceShadow}
-		}
-		if c.onlyShadow() || l.refusals.answer(c, now) {
-			if !c.peek && !c.part {
-				l.stats.count(&c.result)
-			}
+		case l.calls == nil:
+			c.result = l.locals.decide(c)
+		case !l.refusals.answer(c, now):
+			c.command = c.script(ctx)
+			commands = append(commands, c.command)
 			continue
 		}
-		c.command = c.script(ctx)
-		commands = append(commands, c.command)
+		l.finish(c)
 	}
 	if len(commands) == 0 {
 		return nil
@@ -141,23 +141,39 @@ func (l *Limiter) decide(ctx context.Context, calls []*call) error {
 			failure = c.read()
 		}
 		if failure != nil {
-			l.applyFailurePolicy(c, failure, now)
+			l.applyFailurePolicy(c, failure)
 		} else {
 			l.noteAnswer()
 			l.refusals.learn(c, now, resets)
-			if l.locals != nil || c.waits {
-				l.waits.learn(c, now)
+			if l.policyFor(c) == failLocal {
+				l.locals.learn(c, now)
 			}
 		}
 		c.command = nil // it retains ctx
-		if !c.peek && !c.part {
-			l.stats.count(&c.result)
-		}
-		if !c.peek && c.result.Allowed && c.result.Source != SourceOpen {
-			c.result.charged = c
-		}
+		l.finish(c)
 	}
 	return nil
+}
+
+// finish counts a decision, and records its charge.
+func (l *Limiter) finish(c *call) {
+	if c.peek {
+		return
+	}
+	if !c.part {
+		l.stats.count(&c.result)
+	}
+	if counted := len(c.result.Limits) > 0; counted && c.result.Allowed {
+		c.result.charged = c
+	}
+}
+
+// policyFor returns how a call is decided without Redis. Wait does not fail open.
+func (l *Limiter) policyFor(c *call) policyKind {
+	if l.options.OnFailure.kind == failOpen && c.waits {
+		return failLocal
+	}
+	return l.options.OnFailure.kind
 }
 
 // script returns the command for a call. lua/batch.lua describes its argument.
@@ -251,7 +267,7 @@ func (c *call) read() error {
 }
 
 // applyFailurePolicy decides a call that Redis did not.
-func (l *Limiter) applyFailurePolicy(c *call, err error, now time.Time) {
+func (l *Limiter) applyFailurePolicy(c *call, err error) {
 	class := transport.Classify(err)
 	l.stats.errors[class].Add(1)
 	l.noteFailure(err)
@@ -269,13 +285,9 @@ func (l *Limiter) applyFailurePolicy(c *call, err error, now time.Time) {
 				transport.Remedy(err, "ratelimit"), "error", err)
 		})
 	}
-	kind := l.options.OnFailure.kind
-	if kind == failOpen && c.waits {
-		kind = failLocal
-	}
-	switch kind {
+	switch l.policyFor(c) {
 	case failLocal:
-		c.result = l.waits.decide(c, now)
+		c.result = l.locals.decide(c)
 	case failClosed:
 		c.result = Result{Source: SourceClosed, State: State{Limit: c.limits[0], RetryAfter: retryClosed}}
 	default:

@@ -10,7 +10,7 @@
 //		// Reject the request. It can be retried after r.RetryAfter.
 //	}
 //
-// Package httplimit is a middleware for net/http. The manual compares the algorithms:
+// [NewLocal] returns a limiter without Redis. Package httplimit is a middleware for net/http. The manual compares the algorithms:
 // https://github.com/go-nearside/nearside/blob/main/docs/rate-limits.md
 //
 // # Guarantees

@@ -1,6 +1,6 @@
 package ratelimit
 
-// noteFailure logs the start of a Redis outage, which FailOpen would otherwise hide.
+// noteFailure logs the start of a Redis outage, which the fallback policy would otherwise hide.
 func (l *Limiter) noteFailure(err error) {
 	if l.outage.Fail() {
 		l.options.Logger.Warn("nearside: Redis unavailable; rate limiter is using its fallback policy", "limiter", l.name, "policy", l.options.OnFailure.String(), "error", err)

@@ -13,6 +13,8 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
+	"github.com/go-nearside/nearside/internal/hook"
+	"github.com/go-nearside/nearside/internal/limithook"
 	"github.com/go-nearside/nearside/internal/option"
 	"github.com/go-nearside/nearside/internal/outage"
 	"github.com/go-nearside/nearside/internal/perkey"
@@ -20,15 +22,15 @@ import (
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
-// Limiter is a distributed rate limiter. Create one per process for each kind of operation. It is safe
+// Limiter is a rate limiter, which is distributed unless it comes from [NewLocal]. Create one per process for each kind of operation. It is safe
 // for concurrent use.
 type Limiter struct {
+	limitHook
 	options    Options
 	prefix     string
-	calls      transport.Calls
+	calls      transport.Calls // nil without Redis
 	refusals   refusals
-	locals     *localLimits            // nil unless the policy is FailLocal
-	waits      *localLimits            // the fallback of Wait; the same as locals under FailLocal
+	locals     *localLimits
 	queues     *perkey.Map[*waitQueue] // queues the callers of Wait
 	outage     outage.Tracker
 	unnamed    unnamedLimits
@@ -47,30 +49,51 @@ type Limiter struct {
 // New returns a Limiter that shares its state with all limiters of the same name. It does not wait for
 // Redis, so it succeeds during an outage. The caller remains responsible for closing the client.
 func New(rdb redis.UniversalClient, name string, options Options) (*Limiter, error) {
-	options, err := options.withDefaults()
+	l, err := newLimiter(name, options)
 	err = errors.Join(err, transport.Validate(rdb))
-	if name == "" {
-		err = errors.Join(err, option.Refuse("the name", `""`, "a limiter name is required"))
-	}
 	if err != nil {
 		return nil, fmt.Errorf("ratelimit: %w", err)
 	}
-	calls := transport.New(rdb, options.Budget)
+	calls := transport.New(rdb, l.options.Budget)
+	calls.MergeScripts(l.prefix)
+	l.calls = calls
+	l.locals = newLocals(l.options.OnFailure.share, maxIdentities)
+	l.locals.estimatesWaits = options.OnFailure.kind != failLocal
+	return l.start()
+}
+
+// NewLocal returns a Limiter without Redis, which counts only its own calls. Its results have SourceLocal, and
+// Options.Namespace, Budget and OnFailure have no effect.
+//
+// It tracks up to 100,000 identities. Beyond that, it forgets those that have used the least of their limits.
+func NewLocal(name string, options Options) (*Limiter, error) {
+	l, err := newLimiter(name, options)
+	if err != nil {
+		return nil, fmt.Errorf("ratelimit: %w", err)
+	}
+	l.locals = newLocals(1, maxLocalIdentities)
+	return l.start()
+}
+
+func newLimiter(name string, options Options) (*Limiter, error) {
+	options, err := options.withDefaults()
 	l := &Limiter{
 		name: strings.Clone(name), options: options, prefix: option.Escape(options.Namespace) + ":r:" + option.Escape(name) + ":",
-		calls: calls, refusals: refusals{byKey: map[refusalKey]refusal{}},
-		queues: perkey.New(newWaitQueue), waits: newLocals(0), outage: outage.Tracker{Grace: time.Second},
+		refusals: refusals{byKey: map[refusalKey]refusal{}}, queues: perkey.New(newWaitQueue), outage: outage.Tracker{Grace: time.Second},
 	}
-	calls.MergeScripts(l.prefix)
+	l.limitHook = hook.New[limithook.Limiter](inside{l})
+	if name == "" {
+		err = errors.Join(err, option.Refuse("the name", `""`, "a limiter name is required"))
+	}
+	return l, errors.Join(err, option.Printable("the name", name))
+}
+
+func (l *Limiter) start() (*Limiter, error) {
 	l.open, l.cancelOpen = context.WithCancel(context.Background())
 	if err := l.observe(); err != nil {
 		return nil, fmt.Errorf("ratelimit: %w", err)
 	}
 	l.shadow = l.newShadow()
-	if options.OnFailure.kind == failLocal {
-		l.locals = newLocals(options.OnFailure.share)
-		l.waits = l.locals
-	}
 	return l, nil
 }
 
@@ -82,6 +105,9 @@ func (l *Limiter) Options() Options { return l.options }
 func (l *Limiter) Close() error {
 	l.cancelOpen()
 	err := l.stop()
+	if l.calls == nil {
+		return err
+	}
 	deadline := time.Now().Add(l.options.Budget + time.Second)
 	left := l.calls.Close(time.Until(deadline))
 	l.shadowStarted.Do(func() {})
@@ -170,14 +196,11 @@ func (l *Limiter) Reset(ctx context.Context, id string) error {
 	}
 	key := l.key(id)
 	shadowKey := l.shadow.key(id)
-	command := transport.NewCommand(ctx, "del", key)
-	err := l.calls.DoIgnoringBreaker(ctx, command, transport.NewCommand(ctx, "del", shadowKey))
-	if err == nil {
-		err = command.Err()
-	}
+	err := l.deleteKeys(ctx, key, shadowKey)
 	l.refusals.forget(key)
 	l.shadow.refusals.forget(shadowKey)
-	l.waits.forget(key)
+	l.locals.forget(key)
+	l.shadow.locals.forget(shadowKey)
 	if err != nil && l.open.Err() != nil {
 		err = ErrClosed
 	}
@@ -185,6 +208,17 @@ func (l *Limiter) Reset(ctx context.Context, id string) error {
 		return opError("reset", err)
 	}
 	return nil
+}
+
+func (l *Limiter) deleteKeys(ctx context.Context, key, shadowKey string) error {
+	if l.calls == nil {
+		return l.open.Err()
+	}
+	command := transport.NewCommand(ctx, "del", key)
+	if err := l.calls.DoIgnoringBreaker(ctx, command, transport.NewCommand(ctx, "del", shadowKey)); err != nil {
+		return err
+	}
+	return command.Err()
 }
 
 var errNoID = option.Refuse("the identity", `""`, "must identify the caller")

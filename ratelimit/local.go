@@ -1,22 +1,22 @@
 package ratelimit
 
 import (
-	"maps"
 	"math"
 	"sync"
 	"time"
 )
 
-// localLimits enforces limits in memory while Redis is unavailable. It mirrors the state in Redis until then.
+// localLimits enforces limits in memory, without Redis or while that is unavailable. Until then, it mirrors the state in Redis.
 type localLimits struct {
-	share float64 // of each limit; 0 means this process's recent share
+	share          float64 // of each limit
+	estimatesWaits bool    // Wait gets this process's recent share instead
 
-	mu    sync.Mutex
-	byKey map[string]map[bucket]*usage // guarded by mu; by identity and group
+	mu         sync.Mutex
+	identities identities // guarded by mu
 }
 
-func newLocals(share float64) *localLimits {
-	return &localLimits{share: share, byKey: map[string]map[bucket]*usage{}}
+func newLocals(share float64, capacity int) *localLimits {
+	return &localLimits{share: share, identities: identities{capacity: capacity, byKey: map[string]*identity{}}}
 }
 
 // count records usage by this process that Redis allowed.
@@ -33,8 +33,8 @@ func (u *usage) count(l Limit, cost float64, now time.Time) {
 func horizon(l Limit) float64 { return max(1, 10*l.Period.Seconds()) }
 
 // shareOf returns the fraction of a limit that this process may use.
-func (m *localLimits) shareOf(u *usage, l Limit) float64 {
-	if m.share > 0 {
+func (m *localLimits) shareOf(c *call, u *usage, l Limit) float64 {
+	if !c.waits || !m.estimatesWaits {
 		return m.share
 	}
 	seen := max(u.counted.Sub(u.since), l.Period).Seconds()
@@ -48,54 +48,27 @@ func (m *localLimits) shareOf(u *usage, l Limit) float64 {
 // minShare is the share of a process that has not used the limit recently.
 const minShare = 0.1
 
-// usages returns the current usage of each limit of a call. m.mu must be held.
-func (m *localLimits) usages(c *call, now time.Time) []*usage {
-	all := m.byKey[c.key]
-	if all == nil {
-		makeRoom(m.byKey, c.key)
-		all = map[bucket]*usage{}
-		m.byKey[c.key] = all
-	}
-	usages := make([]*usage, len(c.buckets))
-	for i, b := range c.buckets {
-		group := b.group()
-		if all[group] == nil {
-			maps.DeleteFunc(all, func(_ bucket, u *usage) bool { return !u.end.IsZero() && now.After(u.end) })
-			if b.slot == noName && len(all) >= maxUnnamed { // one limit with changing numbers
-				group = bucket{slot: noName, kind: b.kind}
-				if b.kind == kindCalendar {
-					group.n = b.n
-					group.u = b.u
-				}
-			}
-		}
-		if all[group] == nil {
-			all[group] = new(usage)
-		}
-		usages[i] = all[group]
-		if b.kind == kindCalendar {
-			usages[i].end = time.Unix(b.n+b.u, 0)
-		}
-		usages[i].adopt(c.limits[i], b)
-		usages[i].advance(c.limits[i], now)
-	}
-	return usages
-}
+// rounding covers the error of floating-point arithmetic, so that a request fits at exactly its RetryAfter.
+const rounding = 1e-9
 
 // learn adopts the state that Redis reported, so that an outage starts from it.
 func (m *localLimits) learn(c *call, now time.Time) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	charged := c.result.Allowed && !c.peek
-	for i, u := range m.usages(c, now) {
-		s := c.result.Limits[i]
+	id := m.identities.get(c.key, now)
+	id.note(c.result.Limits, now)
+	for i, s := range c.result.Limits {
+		u := id.usage(s.Limit, c.buckets[i], now)
 		used := float64(s.Limit.capacity() - s.Remaining)
 		at := now
 		if s.Limit.window() && used > 0 {
 			at = now.Add(min(0, s.ResetAfter-s.Limit.Period)) // a strict window lasts one step longer than its period
 		}
-		if charged {
+		if charged && c.waits {
 			u.count(s.Limit, float64(c.cost), now)
+		}
+		if charged {
 			u.charge(s.Limit, float64(c.cost), now)
 		}
 		if charged || used > u.used {
@@ -106,33 +79,40 @@ func (m *localLimits) learn(c *call, now time.Time) {
 
 // decide allows a call if all limits do. Costs are divided by the share, to account for the other processes:
 // with a quarter, each request counts four times.
-func (m *localLimits) decide(c *call, now time.Time) Result {
+func (m *localLimits) decide(c *call) Result {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	all := m.usages(c, now)
+	now := time.Now() // under the lock, so that the usage never goes back in time
+	c.answered = now
+	id := m.identities.get(c.key, now)
 	result := Result{Allowed: true, Source: SourceLocal, Limits: make([]State, len(c.limits))}
-	shares := make([]float64, len(c.limits))
-	costs := make([]float64, len(c.limits))
+	var all [maxLimits]*usage
+	var shares, costs [maxLimits]float64
 	for i, l := range c.limits {
-		u := all[i]
-		shares[i] = m.shareOf(u, l)
+		u := id.usage(l, c.buckets[i], now)
+		all[i] = u
+		shares[i] = m.shareOf(c, u, l)
 		costs[i] = float64(c.cost) / shares[i]
 		over := min(costs[i], float64(l.capacity())) + u.used - float64(l.capacity()) // one request fits, however small the share
-		result.Limits[i] = State{Limit: l, RetryAfter: u.after(l, over, now)}
-		result.Allowed = result.Allowed && over <= 0
+		result.Limits[i].Limit = l
+		if over > rounding {
+			result.Limits[i].RetryAfter = u.after(l, over, now)
+			result.Allowed = false
+		}
 	}
 	for i, l := range c.limits {
 		u, s := all[i], &result.Limits[i]
 		if result.Allowed && !c.peek {
 			u.charge(l, costs[i], now)
 		}
-		left := max(0, float64(l.capacity())-u.used) * shares[i]
+		left := math.Floor(max(0, float64(l.capacity())-u.used)*shares[i] + rounding)
 		s.Remaining = int64(left)
 		s.ResetAfter = u.after(l, u.used, now)
 		if u.used > 0 {
-			s.MoreAfter = min(s.ResetAfter, u.after(l, u.used-float64(l.capacity())+(math.Floor(left)+1)/shares[i], now))
+			s.MoreAfter = min(s.ResetAfter, u.after(l, u.used-float64(l.capacity())+(left+1)/shares[i], now))
 		}
 	}
+	id.note(result.Limits, now)
 	result.decide()
 	return result
 }
@@ -141,14 +121,15 @@ func (m *localLimits) decide(c *call, now time.Time) Result {
 func (m *localLimits) settle(c *call, difference int64, now time.Time) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.byKey[c.key] == nil {
+	id := m.identities.byKey[c.key]
+	if id == nil {
 		return
 	}
-	for i, u := range m.usages(c, now) {
-		l := c.limits[i]
+	for i, l := range c.limits {
+		u := id.usage(l, c.buckets[i], now)
 		cost := float64(difference)
 		if c.result.Source == SourceLocal {
-			cost /= m.shareOf(u, l)
+			cost /= m.shareOf(c, u, l)
 		}
 		if cost < 0 {
 			u.refund(l, -cost, c.answered, now)
@@ -163,5 +144,5 @@ func (m *localLimits) settle(c *call, difference int64, now time.Time) {
 func (m *localLimits) forget(key string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	delete(m.byKey, key)
+	delete(m.identities.byKey, key)
 }

@@ -1,6 +1,7 @@
 package ratelimit
 
 import (
+	"strconv"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -12,13 +13,13 @@ func decideLocally(t *testing.T, m *localLimits, limits ...Limit) *call {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c := &call{key: "id", cost: 1, limits: limits, buckets: buckets, answered: time.Now()}
-	c.result = m.decide(c, c.answered)
+	c := &call{key: "id", cost: 1, limits: limits, buckets: buckets}
+	c.result = m.decide(c)
 	return c
 }
 
 func TestFailLocal_OverdraftIsBounded(t *testing.T) {
-	m, limit := newLocals(1), PerMinute(20)
+	m, limit := newLocals(1, maxIdentities), PerMinute(20)
 	var calls []*call
 	for range 20 {
 		calls = append(calls, decideLocally(t, m, limit))
@@ -33,13 +34,13 @@ func TestFailLocal_OverdraftIsBounded(t *testing.T) {
 
 func TestFailLocal_ChangingCalendarQuota(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := newLocals(1)
+		m := newLocals(1, maxIdentities)
 		for day := range 2 {
 			var last *call
 			for i := range int64(200) {
 				last = decideLocally(t, m, PerCalendarDay(250-i, time.UTC))
 			}
-			if n := len(m.byKey["id"]); last.result.Allowed || n > maxUnnamed+1 {
+			if n := len(m.identities.byKey["id"].usages); last.result.Allowed || n > maxUnnamed+1 {
 				t.Errorf("day %d: allowed %v, %d entries", day, last.result.Allowed, n)
 			}
 			time.Sleep(25 * time.Hour)
@@ -48,4 +49,20 @@ func TestFailLocal_ChangingCalendarQuota(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestIdentities_LightUsersDoNotDisplaceOneAtItsLimit(t *testing.T) {
+	for _, limit := range []Limit{PerHour(5), PerHour(5).Fixed(), PerHour(5).Strict()} {
+		m := newLocals(1, 100)
+		blocked := decideLocally(t, m, limit)
+		for range 4 {
+			m.decide(blocked)
+		}
+		for i := range 10_000 {
+			m.decide(&call{key: strconv.Itoa(i), cost: 1, limits: blocked.limits, buckets: blocked.buckets})
+		}
+		if r := m.decide(blocked); r.Allowed || len(m.identities.byKey) != 100 {
+			t.Errorf("%+v: allowed %v, %d identities", limit, r.Allowed, len(m.identities.byKey))
+		}
+	}
 }

@@ -143,7 +143,7 @@ func TestMergedDecisions_OutOfMemory(t *testing.T) {
 	l := probed(t, server.Client(t), ample)
 	server.Config(t, "maxmemory", "1")
 	for i, r := range allowMany(t, l, mixedRequests("id")) {
-		if r.Source != ratelimit.SourceOpen || !strings.Contains(fmt.Sprint(r.Err), "OOM") {
+		if r.Source != ratelimit.SourceLocal || !strings.Contains(fmt.Sprint(r.Err), "OOM") {
 			t.Fatalf("request %d: %+v", i, r)
 		}
 	}

@@ -77,7 +77,7 @@ func (l *Limiter) settle(ctx context.Context, r Result, actual int64) (now map[*
 			continue
 		}
 		if !c.settledLocally.Swap(true) {
-			l.waits.settle(c, actual-c.cost, time.Now())
+			l.locals.settle(c, actual-c.cost, time.Now())
 		}
 		if c.result.Source != SourceRedis || actual == c.cost {
 			continue

@@ -9,8 +9,8 @@ import (
 )
 
 const (
-	// maxIdentities bounds each in-memory table. When one is full, an arbitrary identity is evicted.
-	maxIdentities = 10_000
+	// maxRefusals bounds the cache. When it is full, an arbitrary refusal is evicted.
+	maxRefusals = 10_000
 	// maxRefusal bounds how long a refusal is cached, since another process may reset the identity.
 	maxRefusal = time.Second
 )
@@ -84,7 +84,7 @@ func (m *refusals) learn(c *call, now time.Time, resets uint64) {
 				life = min(life, s.MoreAfter)
 			}
 		}
-		makeRoom(m.byKey, c.refusalKey())
+		m.makeRoom(c.refusalKey())
 		result := c.result
 		result.Limits = slices.Clone(result.Limits) // the caller may modify its copy
 		m.byKey[c.refusalKey()] = refusal{c.cost, c.buckets, result, now, now.Add(life)}
@@ -98,13 +98,13 @@ func (m *refusals) forget(key string) {
 	maps.DeleteFunc(m.byKey, func(k refusalKey, _ refusal) bool { return k.key == key })
 }
 
-// makeRoom evicts an arbitrary entry if key would not fit.
-func makeRoom[K comparable, V any](byKey map[K]V, key K) {
-	if _, known := byKey[key]; known || len(byKey) < maxIdentities {
+// makeRoom evicts an arbitrary entry if key would not fit. m.mu must be held.
+func (m *refusals) makeRoom(key refusalKey) {
+	if _, known := m.byKey[key]; known || len(m.byKey) < maxRefusals {
 		return
 	}
-	for other := range byKey {
-		delete(byKey, other)
+	for other := range m.byKey {
+		delete(m.byKey, other)
 		return
 	}
 }

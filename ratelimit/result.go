@@ -44,7 +44,7 @@ type Source string
 const (
 	SourceRedis  Source = "redis"  // the shared state in Redis
 	SourceMemory Source = "memory" // a recent denial cached in this process
-	SourceLocal  Source = "local"  // FailLocal
+	SourceLocal  Source = "local"  // FailLocal, or a limiter from NewLocal
 	SourceOpen   Source = "open"   // FailOpen
 	SourceClosed Source = "closed" // FailClosed
 	SourceShadow Source = "shadow" // the call is allowed because it has only shadow limits

@@ -39,9 +39,9 @@ func splitShadow(limits []Limit) (enforced, shadow []Limit) {
 // newShadow returns the Limiter for the shadow limits. It shares the lifetime of l, and gets its transport on first use.
 func (l *Limiter) newShadow() *Limiter {
 	return &Limiter{
-		name: l.name, options: Options{Budget: l.options.Budget, Logger: slog.New(slog.DiscardHandler)},
+		name: l.name, options: Options{Budget: l.options.Budget, OnFailure: FailOpen, Logger: slog.New(slog.DiscardHandler)},
 		prefix:   l.prefix + "%~", // no escaped identity has this prefix
-		refusals: refusals{byKey: map[refusalKey]refusal{}}, waits: newLocals(0), scope: l.scope, open: l.open,
+		refusals: refusals{byKey: map[refusalKey]refusal{}}, locals: newLocals(1, l.locals.identities.capacity), scope: l.scope, open: l.open,
 	}
 }
 
@@ -78,6 +78,9 @@ func (l *Limiter) applyShadows(ctx context.Context, calls []*call, report func(c
 		return
 	}
 	l.shadowStarted.Do(func() {
+		if l.calls == nil {
+			return
+		}
 		calls := transport.New(transport.ClientOf(l.calls.Topology()), l.options.Budget)
 		calls.MergeScripts(l.shadow.prefix)
 		l.shadow.calls = calls

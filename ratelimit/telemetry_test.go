@@ -18,6 +18,7 @@ func TestTelemetry_RecordsSpansAndDecisions(t *testing.T) {
 	server := redistest.Start(t)
 	options := ample
 	options.Telemetry = r.Providers
+	options.OnFailure = ratelimit.FailOpen
 	l := newLimiter(t, server.Client(t), options)
 	ctx, request := r.Tracer.Tracer("test").Start(context.Background(), "request")
 	ask := func(calls int) {

@@ -8,6 +8,7 @@ import (
 
 // usage is this process's estimate of how much of a limit all processes have used.
 type usage struct {
+	group   bucket // see bucket.group
 	version bucket // the numbers that the limit had in the last call
 
 	used float64

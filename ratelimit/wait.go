@@ -17,7 +17,7 @@ import (
 // Wait blocks until the limits allow one request, and charges it. It returns ctx's error, without
 // waiting if the deadline is too early.
 //
-// Wait does not fail open. Under [FailOpen] during a Redis outage, the process keeps approximately its
+// Wait does not fail open. During a Redis outage, by default and under [FailOpen], the process keeps approximately its
 // previous share of the limit, or a tenth if it has just started. Use [FailLocal] if the share is
 // known.
 func (l *Limiter) Wait(ctx context.Context, id string, limits ...Limit) error {

@@ -34,7 +34,8 @@ import (
 // providers are omitted, and fields tagged "-" are not written.
 //
 // Durations are written like "90s" or "1d", sizes like "64MiB", and "off" means Off. Numbers may be
-// quoted. A number for a duration is in nanoseconds, and is reported to slog.Default as a likely mistake.
+// quoted. A number for a duration is in nanoseconds. It is an error below a millisecond, and is otherwise
+// reported to slog.Default as a likely mistake. Only text, lists and sections may be empty or null.
 type Options[T any] struct{ Value T }
 
 // wrapper identifies an Options within another one.

@@ -16,6 +16,8 @@ import (
 // decode sets v from a tree of maps, slices and scalars.
 func decode(path string, tree any, v reflect.Value) (err error) {
 	switch node := reflect.ValueOf(tree); {
+	case tree == nil && needsValue(v.Type()):
+		return option.Refuse(cmp.Or(path, "the file"), "empty", "must have a value; check that its variable is set, or remove the key")
 	case tree == nil:
 	case isWrapper(v.Type()):
 		return decode(path, tree, v.Field(0))
@@ -38,6 +40,20 @@ func decode(path string, tree any, v reflect.Value) (err error) {
 		}
 	}
 	return err
+}
+
+// needsValue reports whether a key of a type must not be empty, as an unset variable in a template leaves it. Text, lists
+// and sections can be.
+func needsValue(t reflect.Type) bool {
+	switch t.Kind() {
+	case reflect.Slice, reflect.Map:
+		return false
+	case reflect.String:
+		return decodesItself(t)
+	case reflect.Struct:
+		return isOpaque(t)
+	}
+	return isData(t)
 }
 
 func refuse(path string, tree any, remedy string) error {

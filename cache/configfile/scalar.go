@@ -44,7 +44,11 @@ func decodeScalar(path string, tree any, v reflect.Value) (remedy string) {
 		if !setInteger(text, 1, v) {
 			return durationForms
 		}
-		if d := time.Duration(v.Int()); d > 0 {
+		d := time.Duration(v.Int())
+		if 0 < d && d < time.Millisecond {
+			return durationForms
+		}
+		if d > 0 {
 			slog.Warn("nearside: a duration in a configuration file has no unit, so it is read as nanoseconds; write it like 90s or 1h", "key", path, "value", text, "read_as", d.String())
 		}
 	case (v.CanInt() || v.CanUint()) && isSize(path):

@@ -43,7 +43,7 @@ type accounts struct {
 func newAccounts(client *cache.Client, db *gorm.DB) (_ *accounts, err error) {
 	s := &accounts{db: db}
 	s.byKey, err = cache.New(client, "account", cache.Single(s.load), cache.Policy{TTL: time.Hour}, cache.Hooks[Key, Account]{
-		NotFound: func(err error) bool { return errors.Is(err, gorm.ErrRecordNotFound) },
+		NotFoundError: gorm.ErrRecordNotFound,
 	})
 	if err != nil {
 		return nil, err

@@ -8,6 +8,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+	"unicode"
+	"unicode/utf8"
 )
 
 // Off disables an option whose documentation allows it.
@@ -89,3 +91,11 @@ var escapes = strings.NewReplacer("%", "%25", ":", "%3A", "{", "%7B", "}", "%7D"
 func Fold(name string) string { return strings.ToLower(separators.Replace(name)) }
 
 var separators = strings.NewReplacer("_", "", "-", "")
+
+// Printable refuses a name that would break the errors, logs and metrics that show it.
+func Printable(field, name string) error {
+	if utf8.ValidString(name) && !strings.ContainsFunc(name, unicode.IsControl) {
+		return nil
+	}
+	return Refuse(field, Quote(name), "must be UTF-8 without control characters")
+}

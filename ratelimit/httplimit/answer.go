@@ -2,8 +2,11 @@ package httplimit
 
 import (
 	"encoding/json"
+	"fmt"
 	"net/http"
+	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/dunglas/httpsfv"
@@ -23,31 +26,70 @@ import (
 //		return
 //	}
 func Answer(w http.ResponseWriter, decision ratelimit.Result) (allowed bool) {
-	if writeHeaders(w.Header(), decision) {
-		return true
-	}
-	refuse(w, decision)
-	return false
-}
-
-// writeHeaders sets the rate limit and Retry-After headers.
-func writeHeaders(header http.Header, decision ratelimit.Result) (allowed bool) {
-	addLimitHeaders(header, decision)
+	names := writeHeaders(w.Header(), decision)
 	if !decision.Allowed {
-		header.Set("Retry-After", strconv.FormatInt(seconds(decision.RetryAfter), 10))
+		refuse(w, decision, names)
 	}
 	return decision.Allowed
 }
 
-func refuse(w http.ResponseWriter, decision ratelimit.Result) {
+// writeHeaders sets the rate limit and Retry-After headers. It returns the names that it has given to decision.Limits.
+func writeHeaders(header http.Header, decision ratelimit.Result) (names []string) {
+	names = policyNames(header, decision.Limits)
+	addLimitHeaders(header, decision, names)
+	if !decision.Allowed {
+		header.Set("Retry-After", strconv.FormatInt(seconds(decision.RetryAfter), 10))
+	}
+	return names
+}
+
+// policyNames returns a name for each limit. The draft forbids two that differ at most in case, so one that the
+// response already has gets a number.
+func policyNames(header http.Header, limits []ratelimit.State) []string {
+	var taken []string
+	if earlier := header.Values(policyField); len(earlier) > 0 {
+		policies, _ := httpsfv.UnmarshalList(earlier) // clients ignore a malformed field
+		for _, member := range policies {
+			if policy, ok := member.(httpsfv.Item); ok {
+				taken = append(taken, fmt.Sprint(policy.Value))
+			}
+		}
+	}
+	first := len(taken)
+	for _, s := range limits {
+		name := s.Limit.String()
+		isSame := func(other string) bool { return strings.EqualFold(other, name) }
+		for n := 2; slices.ContainsFunc(taken, isSame); n++ {
+			name = fmt.Sprintf("%v-%d", s.Limit, n)
+		}
+		taken = append(taken, name)
+	}
+	return taken[first:]
+}
+
+// window returns the time in which a client may use the remaining quota. Only a fixed window grants all of it
+// regardless of the limit's rate.
+func window(s ratelimit.State) time.Duration {
+	if s.Limit.FixedWindow {
+		return s.MoreAfter
+	}
+	return max(s.MoreAfter, timeFor(s.Limit, s.Remaining))
+}
+
+// timeFor returns the time in which a limit grants a number of requests.
+func timeFor(l ratelimit.Limit, requests int64) time.Duration {
+	return time.Duration(float64(l.Period) * float64(requests) / float64(l.Count))
+}
+
+func refuse(w http.ResponseWriter, decision ratelimit.Result, names []string) {
 	if decision.Source == ratelimit.SourceClosed {
 		writeProblem(w, http.StatusServiceUnavailable, reducedCapacity, "The quota cannot be checked now", nil)
 		return
 	}
 	var violated []string
-	for _, s := range decision.Limits {
+	for i, s := range decision.Limits {
 		if s.RetryAfter > 0 {
-			violated = append(violated, s.Limit.String())
+			violated = append(violated, names[i])
 		}
 	}
 	writeProblem(w, http.StatusTooManyRequests, quotaExceeded, "The quota is used up", violated)
@@ -60,38 +102,41 @@ func seconds(d time.Duration) int64 { return max(1, int64((d+time.Second-1)/time
 // request was not counted.
 //
 // Draft 12 renames the parameters r and t to a and w. Both are sent, since clients ignore unknown parameters.
-func addLimitHeaders(header http.Header, decision ratelimit.Result) {
+func addLimitHeaders(header http.Header, decision ratelimit.Result, names []string) {
 	if len(decision.Limits) == 0 {
 		return
 	}
 	var policies, states httpsfv.List
-	for _, s := range decision.Limits {
+	for i, s := range decision.Limits {
 		capacity := s.Limit.Capacity
 		if capacity == 0 {
 			capacity = s.Limit.Count
 		}
-		policy := httpsfv.NewItem(s.Limit.String())
-		state := httpsfv.NewItem(s.Limit.String())
+		policy := httpsfv.NewItem(names[i])
+		state := httpsfv.NewItem(names[i])
 		policy.Params.Add("q", min(capacity, maxInteger))
-		policy.Params.Add("w", seconds(time.Duration(float64(s.Limit.Period)*float64(capacity)/float64(s.Limit.Count))))
+		policy.Params.Add("w", seconds(timeFor(s.Limit, capacity)))
 		remaining := min(s.Remaining, maxInteger)
+		within := window(s)
 		state.Params.Add("r", remaining)
-		if s.MoreAfter > 0 {
-			state.Params.Add("t", seconds(s.MoreAfter))
+		if within > 0 {
+			state.Params.Add("t", seconds(within))
 		}
 		state.Params.Add("a", remaining)
-		if s.MoreAfter > 0 {
-			state.Params.Add("w", seconds(s.MoreAfter))
+		if within > 0 {
+			state.Params.Add("w", seconds(within))
 		}
 		policies = append(policies, policy)
 		states = append(states, state)
 	}
-	for field, list := range map[string]httpsfv.List{"RateLimit-Policy": policies, "RateLimit": states} {
+	for field, list := range map[string]httpsfv.List{policyField: policies, "RateLimit": states} {
 		if text, err := httpsfv.Marshal(list); err == nil {
 			header.Add(field, text)
 		}
 	}
 }
+
+const policyField = "RateLimit-Policy"
 
 // maxInteger is the largest integer in a structured field (RFC 9651).
 const maxInteger = 999_999_999_999_999

@@ -11,10 +11,11 @@
 //
 // Enforced limits set the headers of draft-ietf-httpapi-ratelimit-headers. In the policy, q is the
 // capacity and w the seconds needed to refill it. In the state, r is the remaining quota and t the
-// seconds until it grows; draft 12 calls them a and w.
+// seconds over which to spread it; draft 12 calls them a and w. A name that would be repeated gets a
+// suffix, such as -2.
 //
 //	RateLimit-Policy: "10/1s";q=20;w=2
-//	RateLimit: "10/1s";r=19;t=1;a=19;w=1
+//	RateLimit: "10/1s";r=19;t=2;a=19;w=2
 //
 // A rejected request gets status 429, or 503 if Redis is unavailable and the limiter fails closed.
 // The response has a Retry-After header and an application/problem+json body that names the limits.

@@ -95,7 +95,7 @@ func ExampleOptions() {
 	// Output:
 	// 200 "10/1m0s";r=0;t=6;a=0;w=6
 	// 429 "10/1m0s";r=0;t=6;a=0;w=6
-	// 200 "1000/1m0s";r=990;t=1;a=990;w=1
+	// 200 "1000/1m0s";r=990;t=60;a=990;w=60
 }
 
 // This example limits failed logins by account and address.

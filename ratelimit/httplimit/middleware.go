@@ -88,7 +88,8 @@ type Options struct {
 	warned int32 // atomic; 1 after the warning about a shared quota
 }
 
-// New returns a middleware that rate-limits requests.
+// New returns a middleware that rate-limits requests. If a request passes through several, such as one for the router
+// and one for its route, a limit that they have in common is charged once.
 func New(limiter *ratelimit.Limiter, o Options) (func(http.Handler) http.Handler, error) {
 	o.Limits = slices.Clone(o.Limits)
 	o.TrustedProxies = slices.Clone(o.TrustedProxies)
@@ -148,7 +149,11 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			limits = own
 		}
 	}
-	decision, err := h.limiter.AllowN(r.Context(), o.client(r), cost, limits...)
+	decision, paid, err := h.charge(r.Context(), o.client(r), cost, limits)
+	var names []string
+	if err == nil {
+		names = writeHeaders(w.Header(), decision)
+	}
 	switch {
 	case errors.Is(err, ratelimit.ErrNeverFits) && o.Refused != nil:
 		o.Refused(w, r, ratelimit.Result{Err: err})
@@ -159,14 +164,14 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case err != nil:
 		o.Logger.Error("nearside: request rejected because the rate limit check failed", "error", err)
 		writeProblem(w, http.StatusInternalServerError, "about:blank", "Internal Server Error", nil)
-	case writeHeaders(w.Header(), decision):
+	case decision.Allowed:
 		if len(decision.ShadowRefused) > 0 && o.ShadowRefused != nil {
 			o.ShadowRefused(r, decision)
 		}
-		h.next.ServeHTTP(w, r)
+		paid.serve(h.next, w, r)
 	case o.Refused != nil:
 		o.Refused(w, r, decision)
 	default:
-		refuse(w, decision)
+		refuse(w, decision, names)
 	}
 }

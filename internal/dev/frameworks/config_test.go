@@ -123,6 +123,14 @@ func TestConfig_ErrorsNameTheKeyAndAValidForm(t *testing.T) {
 		"users: {jitter: .nan}":                     {"users.jitter", "0.5"},
 		"users: {track_dependencies: 2}":            {"users.track_dependencies", "yes"},
 		"users: {fallback: x}":                      {"users.fallback", "loader"},
+		"login:\n  on_failure:":                     {"login.on_failure", "variable"},
+		`login: {on_failure: ""}`:                   {"login.on_failure", "FailClosed"},
+		"users: {access: }":                         {"users.access", "variable"},
+		"users: {authoritative: null}":              {"users.authoritative", "variable"},
+		"users: {local_ttl: ~}":                     {"users.local_ttl", "variable"},
+		"http: {trusted_hops: }":                    {"http.trusted_hops", "variable"},
+		"users: {local_ttl: 30}":                    {"users.local_ttl", "90s"},
+		"login: {budget: 999999}":                   {"login.budget", "250ms"},
 		"users: {tll: 5m}":                          {"users.tll", "local_ttl"},
 		"users: 5m":                                 {"users", "local_ttl"},
 		"http: {limits: 100/m}":                     {"http.limits[0]", "count, period"},
@@ -192,6 +200,7 @@ func TestConfig_Spellings(t *testing.T) {
 	for _, text := range []string{
 		"users: {ttl: 5m, local_ttl: off, fallback: error}\nlogin: {on_failure: fail_closed}",
 		"users: {TTL: 300000000000, localttl: -1ns, Fallback: FallbackError}\nlogin: {onfailure: FailClosed, logger: null}",
+		"users: {ttl: 5m, local_ttl: off, fallback: error}\nlogin: {on_failure: fail_closed, namespace: , telemetry: }",
 	} {
 		var s sections
 		must(t, yaml.Unmarshal([]byte(text), &s))

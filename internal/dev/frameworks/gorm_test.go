@@ -89,13 +89,13 @@ func TestGORM_WorksAsLoader(t *testing.T) {
 
 	t.Run("NotFound hook", func(t *testing.T) {
 		users := newInstance(t, newService(t), load, hour, cache.Hooks[uint, User]{
-			NotFound: func(err error) bool { return errors.Is(err, gorm.ErrRecordNotFound) },
+			NotFoundError: gorm.ErrRecordNotFound,
 		})
 		if rows, err := users.GetMany(t.Context(), []uint{create(t, "").ID, 9001}); len(rows) != 1 || err != nil {
 			t.Errorf("GetMany = %v, %v", rows, err)
 		}
 		for _, id := range []uint{9001, 9002, 9002} {
-			if _, err := users.Get(t.Context(), id); err != cache.ErrNotFound {
+			if _, err := users.Get(t.Context(), id); !errors.Is(err, cache.ErrNotFound) || !errors.Is(err, gorm.ErrRecordNotFound) {
 				t.Errorf("Get(%d): %v", id, err)
 			}
 		}

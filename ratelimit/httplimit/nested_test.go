@@ -1,0 +1,180 @@
+package httplimit_test
+
+import (
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/go-nearside/nearside/internal/dev/redistest"
+	"github.com/go-nearside/nearside/ratelimit"
+	"github.com/go-nearside/nearside/ratelimit/httplimit"
+)
+
+var empty = http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})
+
+// limiterFor returns a limiter, which is local if rdb is nil.
+func limiterFor(t *testing.T, rdb *redis.Client, name string, policy ratelimit.Policy) (l *ratelimit.Limiter) {
+	t.Helper()
+	options := ratelimit.Options{Budget: 5 * time.Second, OnFailure: policy, Logger: slog.New(slog.DiscardHandler)}
+	var err error
+	if rdb == nil {
+		l, err = ratelimit.NewLocal(name, options)
+	} else {
+		l, err = ratelimit.New(rdb, name, options)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = l.Close() })
+	return l
+}
+
+func wrap(t *testing.T, l *ratelimit.Limiter, o httplimit.Options, next http.Handler) http.Handler {
+	t.Helper()
+	limit, err := httplimit.New(l, o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return limit(next)
+}
+
+func send(h http.Handler) *httptest.ResponseRecorder {
+	w := httptest.NewRecorder()
+	h.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/", nil))
+	return w
+}
+
+func TestNested_ChargesEachCounterOnce(t *testing.T) {
+	ten, rdb := ratelimit.PerHour(10), redistest.Shared(t).Client(t)
+	costing := func(cost int64, l ...ratelimit.Limit) httplimit.Options {
+		return httplimit.Options{Limits: l, Cost: func(*http.Request) int64 { return cost }}
+	}
+	otherClient := httplimit.Options{Limits: []ratelimit.Limit{ten}, Identity: func(*http.Request) string { return "user" }, Cost: costing(5).Cost}
+	for name, c := range map[string]struct {
+		layers []httplimit.Options // from the outside
+		want   int
+	}{
+		"the same limit":            {[]httplimit.Options{limits(ten), limits(ten)}, 10},
+		"three times":               {[]httplimit.Options{limits(ten), limits(ten), limits(ten)}, 10},
+		"around another":            {[]httplimit.Options{limits(ten), limits(ratelimit.PerHour(99)), limits(ten)}, 10},
+		"a name":                    {[]httplimit.Options{limits(ten.Named("api")), limits(ten.Named("api"))}, 10},
+		"another spelling":          {[]httplimit.Options{limits(ten), limits(ratelimit.Per(20, 2*time.Hour).Burst(10))}, 10},
+		"beside a lower limit":      {[]httplimit.Options{limits(ten), limits(ten, ratelimit.PerHour(7))}, 7},
+		"a higher cost":             {[]httplimit.Options{limits(ten), costing(2, ten)}, 5},
+		"a lower cost":              {[]httplimit.Options{costing(2, ten), limits(ten), costing(2, ten)}, 5},
+		"a higher cost for two":     {[]httplimit.Options{limits(ten), costing(2, ten, ratelimit.PerHour(8))}, 4},
+		"after its shadow":          {[]httplimit.Options{limits(ten.Shadow()), limits(ten)}, 10},
+		"another client":            {[]httplimit.Options{limits(ten), otherClient}, 2},
+		"another algorithm":         {[]httplimit.Options{limits(ten), costing(5, ten.Strict())}, 2},
+		"the same limit, elsewhere": {[]httplimit.Options{limits(ten), limits(ten.Named("route"))}, 10},
+	} {
+		for _, kind := range []string{"one limiter", "limiters of one name", "local"} {
+			name := name + ", " + kind
+			id := name + time.Now().String()
+			l := limiterFor(t, rdb, id, ratelimit.Policy{})
+			if kind == "local" {
+				l = limiterFor(t, nil, id, ratelimit.Policy{})
+			}
+			var h http.Handler = empty
+			for _, o := range slices.Backward(c.layers) {
+				if kind == "limiters of one name" {
+					l = limiterFor(t, rdb, id, ratelimit.Policy{})
+				}
+				h = wrap(t, l, o, h)
+			}
+			passed := 0
+			for passed <= 20 && send(h).Code == http.StatusOK {
+				passed++
+			}
+			if passed != c.want {
+				t.Errorf("%s: %d requests passed, want %d", name, passed, c.want)
+			}
+		}
+	}
+}
+
+func TestNested_RouteStillFailsClosed(t *testing.T) {
+	server, o := redistest.Start(t), limits(ratelimit.PerHour(10))
+	rdb := server.Client(t)
+	h := wrap(t, limiterFor(t, rdb, "api", ratelimit.FailOpen), o, wrap(t, limiterFor(t, rdb, "api", ratelimit.FailClosed), o, empty))
+	server.Kill(t)
+	if code := send(h).Code; code != http.StatusServiceUnavailable {
+		t.Errorf("status %d", code)
+	}
+}
+
+func TestNested_ChargesEachRequestOfABatch(t *testing.T) {
+	l, o := limiterFor(t, nil, "api", ratelimit.Policy{}), limits(ratelimit.PerHour(10))
+	mux := http.NewServeMux()
+	router := wrap(t, l, o, mux)
+	passed := 0
+	mux.Handle("/item", wrap(t, l, o, http.HandlerFunc(func(http.ResponseWriter, *http.Request) { passed++ })))
+	mux.HandleFunc("/", func(_ http.ResponseWriter, r *http.Request) {
+		for range 100 {
+			router.ServeHTTP(httptest.NewRecorder(), httptest.NewRequestWithContext(r.Context(), http.MethodGet, "/item", nil))
+		}
+	})
+	send(router)
+	if passed != 10 {
+		t.Errorf("%d requests passed, want 10", passed)
+	}
+}
+
+// Metrics middleware reads the route after the handler, and the server removes the temporary files of the form.
+func TestMiddleware_KeepsTheRouteAndFormOfTheRequest(t *testing.T) {
+	mux := http.NewServeMux()
+	mux.HandleFunc("POST /files/{name}", func(_ http.ResponseWriter, r *http.Request) { r.FormValue("file") })
+	r := httptest.NewRequest(http.MethodPost, "/files/a", strings.NewReader("--b\r\nContent-Disposition: form-data; name=file\r\n\r\ntext\r\n--b--\r\n"))
+	r.Header.Set("Content-Type", "multipart/form-data; boundary=b")
+	wrap(t, limiterFor(t, nil, "api", ratelimit.Policy{}), limits(ratelimit.PerHour(10)), mux).ServeHTTP(httptest.NewRecorder(), r)
+	if r.Pattern != "POST /files/{name}" || r.MultipartForm == nil {
+		t.Errorf("pattern %q, form %v", r.Pattern, r.MultipartForm)
+	}
+}
+
+func TestHeaders_HaveDistinctNames(t *testing.T) {
+	one := ratelimit.PerHour(1)
+	outer := limits(ratelimit.PerHour(9).Named("api"), ratelimit.PerHour(9).Named("API-2"))
+	inner := limits(one, one.Fixed(), one.Burst(9), one.Named("API"))
+	h := wrap(t, limiterFor(t, nil, "all", ratelimit.Policy{}), outer, wrap(t, limiterFor(t, nil, "route", ratelimit.Policy{}), inner, empty))
+	send(h)
+	w := send(h)
+	want := []string{`"api"`, `"API-2"`, `"1/1h0m0s"`, `"1/1h0m0s-2"`, `"1/1h0m0s-3"`, `"API-3"`}
+	for _, field := range []string{"RateLimit", "RateLimit-Policy"} {
+		var names []string
+		for item := range strings.SplitSeq(strings.Join(w.Header().Values(field), ", "), ", ") {
+			name, _, _ := strings.Cut(item, ";")
+			names = append(names, name)
+		}
+		if !slices.Equal(names, want) {
+			t.Errorf("%s has %v", field, names)
+		}
+	}
+	if body := w.Body.String(); !strings.Contains(body, `["1/1h0m0s","1/1h0m0s-2","API-3"]`) {
+		t.Errorf("body %s", body)
+	}
+}
+
+func TestHeaders_DoNotSuggestAHigherRate(t *testing.T) {
+	hourly := ratelimit.PerHour(5000)
+	for want, state := range map[string]ratelimit.State{
+		"a=4999;w=3600": {Limit: hourly, Remaining: 4999, MoreAfter: 720 * time.Millisecond},
+		"a=9;w=7":       {Limit: hourly.Burst(10), Remaining: 9, MoreAfter: 720 * time.Millisecond},
+		"a=0;w=1":       {Limit: hourly, MoreAfter: 720 * time.Millisecond},
+		"a=2500;w=1800": {Limit: hourly.Strict(), Remaining: 2500, MoreAfter: time.Second},
+		"a=1;w=3000":    {Limit: hourly.Strict(), Remaining: 1, MoreAfter: 50 * time.Minute},
+		"a=4999;w=60":   {Limit: hourly.Fixed(), Remaining: 4999, MoreAfter: time.Minute}, // the rest of the window
+	} {
+		w := httptest.NewRecorder()
+		httplimit.Answer(w, ratelimit.Result{Allowed: true, Limits: []ratelimit.State{state}})
+		if got := w.Header().Get("RateLimit"); !strings.HasSuffix(got, want) {
+			t.Errorf("got %s, want %s", got, want)
+		}
+	}
+}

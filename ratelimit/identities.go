@@ -1,0 +1,113 @@
+package ratelimit
+
+import (
+	"slices"
+	"time"
+)
+
+const (
+	maxIdentities      = 10_000  // in the fallback of a limiter with Redis
+	maxLocalIdentities = 100_000 // in a limiter without
+)
+
+// identities is a bounded table of the usage of each identity. It is not safe for concurrent use.
+type identities struct {
+	capacity int
+	byKey    map[string]*identity
+}
+
+// identity is the usage of one identity's limits.
+type identity struct {
+	usages []*usage
+
+	load   float64   // the largest fraction of a limit that it has used since it was idle
+	idleAt time.Time // when all its limits are restored
+}
+
+// get returns an identity, which it adds if necessary.
+func (t *identities) get(key string, now time.Time) *identity {
+	id := t.byKey[key]
+	if id != nil {
+		return id
+	}
+	if len(t.byKey) >= t.capacity {
+		t.evict(now)
+	}
+	id = new(identity)
+	t.byKey[key] = id
+	return id
+}
+
+// evict removes the least loaded identity of a random sample, so that many light users do not displace one at its limit.
+func (t *identities) evict(now time.Time) {
+	const sample = 8
+	var victim string
+	var lowest float64
+	seen := 0
+	for key, id := range t.byKey {
+		if load := id.loadAt(now); seen == 0 || load < lowest {
+			victim = key
+			lowest = load
+		}
+		seen++
+		if seen == sample || lowest == 0 {
+			break
+		}
+	}
+	delete(t.byKey, victim)
+}
+
+func (id *identity) loadAt(now time.Time) float64 {
+	if now.Before(id.idleAt) {
+		return id.load
+	}
+	return 0
+}
+
+// note records the states of a decision for evict.
+func (id *identity) note(states []State, now time.Time) {
+	id.load = id.loadAt(now)
+	for i := range states {
+		s := &states[i]
+		id.load = max(id.load, 1-float64(s.Remaining)/float64(s.Limit.capacity()))
+		if restored := now.Add(s.ResetAfter); restored.After(id.idleAt) {
+			id.idleAt = restored
+		}
+	}
+}
+
+// usage returns the current usage of a limit.
+func (id *identity) usage(l Limit, b bucket, now time.Time) *usage {
+	group := b.group()
+	u := id.find(group)
+	if u == nil {
+		id.usages = slices.DeleteFunc(id.usages, func(u *usage) bool { return !u.end.IsZero() && now.After(u.end) })
+		if b.slot == noName && len(id.usages) >= maxUnnamed { // one limit with changing numbers
+			group = bucket{slot: noName, kind: b.kind}
+			if b.kind == kindCalendar {
+				group.n = b.n
+				group.u = b.u
+			}
+			u = id.find(group)
+		}
+	}
+	if u == nil {
+		u = &usage{group: group}
+		id.usages = append(id.usages, u)
+	}
+	if b.kind == kindCalendar {
+		u.end = time.Unix(b.n+b.u, 0)
+	}
+	u.adopt(l, b)
+	u.advance(l, now)
+	return u
+}
+
+func (id *identity) find(group bucket) *usage {
+	for _, u := range id.usages {
+		if u.group == group {
+			return u
+		}
+	}
+	return nil
+}
