@@ -128,9 +128,10 @@ type settings struct {
 	typed        Untyped
 
 	// These fields are set by keyed.init.
-	keys     base.Keys
-	parseKey func(text string) (encoded string, err error)
-	newOp    func() *reading.Op
+	keys       base.Keys
+	parseKey   func(text string) (encoded string, err error)
+	normalizes bool
+	newOp      func() *reading.Op
 }
 
 const maxNameBytes = 200
@@ -185,6 +186,7 @@ func (k *keyed[K]) init(s *settings, encode func([]byte, K) ([]byte, error), bac
 	s.keys = k.untypedKeys()
 	s.keys.Hooked = encode != nil || policy.HashKeys
 	s.parseKey = k.keys.FromText
+	s.normalizes = k.normalize != nil
 	s.newOp = allocateOp[K]
 	if background != nil {
 		s.values.BackgroundContext = func(ctx context.Context, key base.Key) context.Context { return background(ctx, *key.(*K)) }
@@ -253,7 +255,7 @@ func newCore(s *settings, p Policy) (*core, error) {
 		return nil, err
 	}
 
-	c := &core{client: s.client, typed: s.typed, policy: p, loader: s.loader, parseKey: s.parseKey}
+	c := &core{client: s.client, typed: s.typed, policy: p, loader: s.loader, parseKey: s.parseKey, normalizes: s.normalizes}
 	if s.defaultCodec && !p.LocalOnly {
 		c.unsupported = codec.UnsupportedByJSON(values.Type)
 	}

@@ -13,6 +13,7 @@ import (
 // This file has what packages feed and tables need beyond the public API; see package cachehook.
 
 func (c *core) NoteSource()                   { c.repair.HasSource.Store(true) }
+func (c *core) Normalizes() bool              { return c.normalizes }
 func (c *core) Hide()                         { c.hidden.Store(true) }
 func (c *core) WrappedEngine() *engine.Engine { return c.Engine }
 

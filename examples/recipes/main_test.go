@@ -24,7 +24,7 @@ func must(t *testing.T, err error) {
 }
 
 func openDB(t *testing.T) *pgxpool.Pool {
-	server := pgtest.Start(t, "wal_level=logical")
+	server := pgtest.Start(t, "wal_level=logical", "max_slot_wal_keep_size=1GB")
 	server.SQL(t, `
 		CREATE TABLE products (id bigint PRIMARY KEY, name text, category text, cents bigint);
 		CREATE TABLE templates (name text PRIMARY KEY, source text);

@@ -167,7 +167,7 @@ type servers struct {
 
 func realServers(t *testing.T) *servers {
 	t.Helper()
-	s := &servers{redis: redistest.Start(t), postgres: pgtest.Start(t, "wal_level=logical")}
+	s := &servers{redis: redistest.Start(t), postgres: pgtest.Start(t, "wal_level=logical", "max_slot_wal_keep_size=1GB")}
 	var err error
 	if s.db, err = sql.Open("pgx", s.postgres.URL); err != nil {
 		t.Fatal(err)

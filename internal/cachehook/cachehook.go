@@ -11,6 +11,8 @@ type Cache interface {
 	// NoteSource records that the values come from a database, even if the cache has no loader.
 	// The cache is then invalidated when Redis has lost more changes than can be replayed.
 	NoteSource()
+	// Normalizes reports whether the cache has Hooks.Normalize.
+	Normalizes() bool
 	// Hide omits a cache that the library uses itself from Client.Caches and the metrics.
 	Hide()
 }

@@ -90,6 +90,10 @@ func (b *Batch) ruleFailed(r *rule, err error) {
 	} else if _, ok := errors.AsType[*absentColumnError](err); ok {
 		cause.why = "a rule reads a column that the rows of " + r.table + " lack"
 		cause.remedy = absentColumnRemedy
+	} else if spelling, ok := errors.AsType[*spellingError](err); ok {
+		cause.why = fmt.Sprintf("%v, in %s", spelling, r.table)
+		cause.remedy = spellingRemedy
+		err = nil
 	} else if errors.Is(err, errUndecodable) {
 		cause.remedy = "fix the cause named in the error"
 	}

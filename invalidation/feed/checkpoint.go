@@ -76,6 +76,23 @@ func (s *Sink) Unfollowed(ctx context.Context, states map[string]string, positio
 	return tables, nil
 }
 
+// HasFollowed reports whether [Sink.Follow] has stored a checkpoint under the name of the feed. It returns an error if a
+// Redis server is unavailable.
+func (s *Sink) HasFollowed(ctx context.Context) (bool, error) {
+	if err := s.feed.openCheckpoints(); err != nil {
+		return false, err
+	}
+	var failed error
+	for _, c := range s.feed.checkpoints {
+		known, err := c.read(ctx, checkpointKey)
+		if known != nil {
+			return true, nil
+		}
+		failed = errors.Join(failed, err)
+	}
+	return false, failed
+}
+
 // Follow stores a checkpoint with the followed tables, their states and the source position. If it
 // fails, the previous checkpoint may remain, and the source must not acknowledge anything beyond its
 // position. If Redis is full, Follow deletes the previous one instead, so that the source can continue.

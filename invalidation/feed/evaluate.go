@@ -39,10 +39,19 @@ func (e *oldValueError) remedy(table string) string {
 		"or see docs/postgresql.md for rules that avoid old values: a tag for each row, or Row.Immutable for updates", e.column, table)
 }
 
+// spellingError means that a rule derives its key from a column that the database finds under several spellings.
+type spellingError struct{ column string }
+
+func (e *spellingError) Error() string {
+	return fmt.Sprintf("the rule reads the column %q, which the database also matches in other spellings, such as upper case", e.column)
+}
+
+const spellingRemedy = "set Hooks.Normalize of the cache, so that all spellings share an entry; see docs/keys.md"
+
 // evaluate calls the function of a rule and records the columns that it reads. It returns ErrSkip only if the
 // row can safely be skipped.
-func evaluate[T any](f func(Row) (T, error), row Row) (result T, reads *columnReads, err error) {
-	reads = new(columnReads)
+func evaluate[T any](f func(Row) (T, error), row Row, listed bool) (result T, reads *columnReads, err error) {
+	reads = &columnReads{listed: listed}
 	row.reads = reads
 	result, err = f(row)
 	switch {
@@ -58,25 +67,37 @@ func evaluate[T any](f func(Row) (T, error), row Row) (result T, reads *columnRe
 	return result, reads, err
 }
 
-// keyOf returns the key of a row, unless it may have had another one before.
-func keyOf[K any](key func(Row) (K, error), row Row) (K, error) {
-	k, reads, err := evaluate(key, row)
-	if err == nil && reads.unreliable != "" {
-		err = &oldValueError{reads.unreliable}
+// keyOf returns the key of a row, unless it may have had another one before, or be cached under another spelling of an inexact column.
+func keyOf[K any](key func(Row) (K, error), row Row, inexact []string) (K, error) {
+	k, reads, err := evaluate(key, row, len(inexact) > 0)
+	if err != nil {
+		return k, err
 	}
-	return k, err
+	if reads.unreliable != "" {
+		return k, &oldValueError{reads.unreliable}
+	}
+	return k, row.checkSpelling(reads.names, inexact)
+}
+
+func (r Row) checkSpelling(read, inexact []string) error {
+	for _, column := range read {
+		if r.index(inexact, column) >= 0 {
+			return &spellingError{column}
+		}
+	}
+	return nil
 }
 
 // tagsOf returns the tags of a row. If they depend on a column whose old value is unknown, the rule must also
 // derive a tag from the known columns alone, because nothing else reaches the entries that show the old row.
 func tagsOf(tags func(Row) ([]string, error), row Row) ([]string, error) {
-	names, reads, err := evaluate(tags, row)
+	names, reads, err := evaluate(tags, row, false)
 	if err != nil || reads.unreliable == "" {
 		return names, err
 	}
 	names = slices.Clone(names) // the function may reuse its slice
 	row.oldOnly = true
-	old, oldReads, err := evaluate(tags, row)
+	old, oldReads, err := evaluate(tags, row, false)
 	if err != nil || len(old) == 0 || !oldReads.reliable {
 		return nil, &oldValueError{reads.unreliable}
 	}

@@ -51,7 +51,7 @@ type Feed struct {
 	opening    sync.Mutex // serializes openCheckpoints
 
 	mu            sync.Mutex
-	running       bool                               // guarded by mu
+	stop          context.CancelFunc                 // ends Run; nil unless that is running; guarded by mu
 	rules         map[string][]*rule                 // by table; guarded by mu; immutable while running
 	clients       map[*cache.Client]bool             // guarded like rules
 	checkpoints   map[*cache.Client]*checkpointStore // immutable between openCheckpoints and the end of Run
@@ -79,6 +79,9 @@ func New(source Source, config Config) (*Feed, error) {
 	if config.Name == "" {
 		errs = append(errs, option.Refuse("Config.Name", `""`, "name the feed after the service"))
 	}
+	if err := option.Printable("the name of the feed", config.Name); err != nil {
+		errs = append(errs, err)
+	}
 	if len(errs) > 0 {
 		return nil, fmt.Errorf("feed: %w", errors.Join(errs...))
 	}
@@ -94,8 +97,8 @@ func New(source Source, config Config) (*Feed, error) {
 
 // Run processes changes until ctx is done, and then returns nil.
 //
-// It returns an error if the rules or the source are misconfigured at startup ([ErrSetup]), the feed
-// is already running or a cache is closed. All other errors are retried, including setup errors that
+// It returns an error if the rules or the source are misconfigured at startup ([ErrSetup]), a rule is added while it runs,
+// the feed is already running or a cache is closed. All other errors are retried, including setup errors that
 // arise later.
 func (f *Feed) Run(ctx context.Context) (err error) {
 	defer func() {
@@ -103,7 +106,9 @@ func (f *Feed) Run(ctx context.Context) (err error) {
 			err = fmt.Errorf("feed %s: %w", f.config.Name, err)
 		}
 	}()
-	if err := f.begin(); err != nil {
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	if err := f.begin(stop); err != nil {
 		return err
 	}
 	defer f.end()
@@ -122,10 +127,10 @@ func (f *Feed) Run(ctx context.Context) (err error) {
 }
 
 // begin validates the rules and freezes them until end.
-func (f *Feed) begin() error {
+func (f *Feed) begin(stop context.CancelFunc) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.running {
+	if f.stop != nil {
 		return errors.New("already running")
 	}
 	if err := errlist.Join(f.errs...); err != nil {
@@ -134,7 +139,7 @@ func (f *Feed) begin() error {
 	if len(f.rules) == 0 {
 		return option.Refuse("the feed", "without a table", "call Keys or Tags before Run")
 	}
-	f.running = true
+	f.stop = stop
 	f.outage.Recover()
 	f.progress = Progress{}
 	f.reported = time.Now()
@@ -147,7 +152,7 @@ func (f *Feed) begin() error {
 func (f *Feed) end() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.running = false
+	f.stop = nil
 	f.covered = false
 	f.progress = Progress{}
 	f.reported = time.Time{}
@@ -175,7 +180,19 @@ func (f *Feed) stream(ctx context.Context) error {
 		}
 		backoff.Sleep(ctx.Done())
 	}
-	return nil
+	return f.lateRules()
+}
+
+// lateRules returns the errors of the rules that were added during Run, and records them as the feed's problem.
+func (f *Feed) lateRules() error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	err := errlist.Join(f.errs...)
+	if err != nil {
+		f.config.Logger.Error("nearside: the feed has stopped, because a rule was added after Run", "error", err)
+		f.problem = err
+	}
+	return err
 }
 
 // recordFailure records an error of the source, and reports whether it is permanent.
@@ -215,7 +232,7 @@ func (f *Feed) report(p Progress) {
 	f.reported = time.Now()
 	f.problem = nil
 	f.everWorked = true
-	for _, finding := range p.Findings {
+	for _, finding := range slices.Concat(p.Findings, p.Hazards) {
 		if !f.warned[finding.Do] {
 			f.warned[finding.Do] = true
 			f.config.Logger.Warn("nearside: " + finding.String())

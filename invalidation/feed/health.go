@@ -74,10 +74,7 @@ func (f *Feed) check(context.Context) (found []cache.Finding) {
 		}
 		report(what, do)
 	}
-	for _, err := range f.errs {
-		report(fmt.Sprint("ignores a rule: ", err), "add all rules before Run")
-	}
-	return append(found, f.flushFindings()...)
+	return slices.Concat(found, f.progress.Hazards, f.flushFindings())
 }
 
 // addChecks registers the feed's check with each client.

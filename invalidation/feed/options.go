@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/go-nearside/nearside/internal/errlist"
 	"github.com/go-nearside/nearside/internal/guard"
 	"github.com/go-nearside/nearside/internal/option"
 )
@@ -21,7 +20,8 @@ type Options struct {
 	// Default: all columns.
 	Columns []string
 
-	// Ignore is the alternative to Columns: it lists the columns whose updates do not matter.
+	// Ignore is the alternative to Columns: it lists the columns whose updates do not matter. One from which another
+	// is generated still matters, unless that is listed too.
 	//
 	// Default: none.
 	Ignore []string
@@ -66,11 +66,15 @@ func (o Options) fingerprint() string {
 func (o Options) filters() bool { return len(o.Columns) > 0 || len(o.Ignore) > 0 }
 
 // watched returns the columns whose updates matter, given all columns of the table.
-func (o Options) watched(all Row) []string {
-	if len(o.Ignore) == 0 {
-		return o.Columns
+func (r *rule) watched(all Row) []string {
+	if len(r.options.Ignore) == 0 {
+		return r.options.Columns
 	}
-	ignored := func(column string) bool { return all.index(o.Ignore, column) >= 0 }
+	ignore := r.options.Ignore
+	if c := r.catalog.Load(); c != nil {
+		ignore = c.ignore
+	}
+	ignored := func(column string) bool { return all.index(ignore, column) >= 0 }
 	return slices.DeleteFunc(slices.Concat(all.columns, all.omitted), ignored)
 }
 
@@ -84,72 +88,19 @@ func (r *rule) skips(same func(column string) bool, after Row) bool {
 		i := after.index(after.columns, column)
 		return i < 0 || !same(after.columns[i])
 	}
-	if slices.ContainsFunc(r.options.watched(after), mayDiffer) {
+	if slices.ContainsFunc(r.watched(after), mayDiffer) {
 		return false
 	}
+	read, returned := r.reads(after)
+	return returned && !slices.ContainsFunc(read, mayDiffer)
+}
 
-	after.reads = &columnReads{listed: true}
-	returned := false
+// reads returns the columns that the rule's function reads from a row, and whether it has returned rather than panicked.
+func (r *rule) reads(row Row) (columns []string, returned bool) {
+	row.reads = &columnReads{listed: true}
 	guard.Run(func() error {
-		r.call(after)
+		r.call(row)
 		return nil
 	}, func(panicked error) { returned = panicked == nil })
-	return returned && !slices.ContainsFunc(after.reads.names, mayDiffer)
-}
-
-// Column describes a column for [Sink.CheckColumns].
-//
-// For authors of sources.
-type Column struct {
-	Name     string
-	Type     string // as the database names it; for a domain of integers or UUIDs, its base type
-	Key      bool   // its type is valid in Options.Keys
-	Omitted  bool   // it is generated, and therefore not in the rows
-	OldValue bool   // updates and deletes reveal its old value
-}
-
-// CheckColumns compares the [Options] of a table's rules with its columns. It returns the columns whose old values the
-// rules need but do not get. The error wraps ErrSetup.
-func (s *Sink) CheckColumns(table string, columns []Column, ignoreCase bool) (withoutOld []string, err error) {
-	var names []string
-	sent := Row{ignoreCase: ignoreCase}
-	for _, c := range columns {
-		names = append(names, c.Name)
-		if !c.Omitted {
-			sent.columns = append(sent.columns, c.Name)
-		}
-	}
-
-	var problems []string
-	for _, r := range s.feed.rules[table] {
-		o := r.options
-		for _, name := range slices.Concat(o.Keys, o.Columns, o.Ignore) {
-			switch i := sent.index(names, name); {
-			case i < 0:
-				problems = append(problems, fmt.Sprintf("%s has no column %q, only %s", table, name, errlist.Names(names)))
-			case columns[i].Omitted && !slices.Contains(o.Ignore, name):
-				problems = append(problems, fmt.Sprintf("the column %s of %s is generated, and is not logged: name the columns that it is computed from", name, table))
-			case !columns[i].Key && slices.Contains(o.Keys, name):
-				problems = append(problems, fmt.Sprintf("the column %s of %s has the type %s: a key must be an integer, text, a UUID or an enum of PostgreSQL", name, table, columns[i].Type))
-			}
-		}
-		for _, name := range o.Keys {
-			if i := sent.index(names, name); i >= 0 && r.declaration != nil {
-				r.declaration.NoteKeyType(columns[i].Type)
-			}
-		}
-		for _, name := range slices.Concat(o.Keys, o.watched(sent)) {
-			if i := sent.index(names, name); i >= 0 && !columns[i].OldValue {
-				withoutOld = append(withoutOld, names[i])
-			}
-		}
-	}
-
-	var errs []error
-	slices.Sort(problems)
-	for _, problem := range slices.Compact(problems) {
-		errs = append(errs, fmt.Errorf("%w: %s", ErrSetup, problem))
-	}
-	slices.Sort(withoutOld)
-	return slices.Compact(withoutOld), errlist.Join(errs...)
+	return row.reads.names, returned
 }

@@ -3,6 +3,8 @@ package feed
 import (
 	"context"
 	"fmt"
+	"reflect"
+	"sync/atomic"
 
 	"github.com/go-nearside/nearside/cache"
 	"github.com/go-nearside/nearside/internal/cachehook"
@@ -25,6 +27,9 @@ type rule struct {
 
 	cache       cachehook.Cache      // the internal side of to.cache
 	declaration feedhook.Declaration // nil unless package tables has added the rule
+
+	keepsSpelling bool                        // its cache has an entry for each spelling of a key
+	catalog       atomic.Pointer[ruleCatalog] // nil unless the source knows the columns
 }
 
 // target is a cache, or the tags of a client if cache is nil.
@@ -46,8 +51,12 @@ type drops interface {
 // the new row, and for the old one if the source has it. The whole cache is invalidated if key
 // returns an error other than [ErrSkip], or reads a column whose old value is unknown.
 //
-// The table is named as in the source. Call Keys before Run, which reports invalid rules. A rule
-// added later has no effect; it is logged and reported by [cache.Client.Check].
+// The table is named as in the source. Call Keys before Run, which returns an error for an invalid rule, and
+// for one that is added later.
+//
+// A database can find a row under several spellings, as in a case-insensitive column or a UUID. If key reads such a column
+// and K contains a string, the cache needs [cache.Hooks].Normalize. To check that, pgfeed and mysqlfeed may call key once at
+// startup, with a row of placeholders.
 func Keys[K comparable, V any](f *Feed, table string, c *cache.Cache[K, V], key func(Row) (K, error)) {
 	KeysWith(f, table, c, key, Options{})
 }
@@ -62,8 +71,9 @@ func KeysWith[K comparable, V any](f *Feed, table string, c *cache.Cache[K, V], 
 	r := &rule{table: table, to: target{c.Client(), c}, cache: hook.Of(c), name: fmt.Sprintf("cache %q", c.Name()), options: options}
 	r.drops = func(full func()) drops { return &dropSet[K]{some: c.Invalidate, all: c.InvalidateAll, full: full} }
 	r.call = func(row Row) { _, _ = key(row) }
+	r.keepsSpelling = hasString(reflect.TypeFor[K]()) && !r.cache.Normalizes()
 	r.add = func(b *Batch, row Row) error {
-		k, err := keyOf(key, row)
+		k, err := keyOf(key, row, r.catalog.Load().inexactColumns())
 		if err == nil {
 			b.of(r).(*dropSet[K]).add(k)
 		}
@@ -111,16 +121,15 @@ func TagsWith(f *Feed, table string, client *cache.Client, tags func(Row) ([]str
 	f.add(r)
 }
 
-// refuse records an invalid rule. Run returns the error, unless it has already started.
+// refuse records an invalid rule, whose error Run returns.
 func (f *Feed) refuse(what, value, remedy string) { f.reject(option.Refuse(what, value, remedy)) }
 
 func (f *Feed) reject(err error) {
 	f.mu.Lock()
+	defer f.mu.Unlock()
 	f.errs = append(f.errs, err)
-	running := f.running
-	f.mu.Unlock()
-	if running {
-		f.config.Logger.Error("nearside: feed rule ignored", "error", err)
+	if f.stop != nil {
+		f.stop()
 	}
 }
 
@@ -136,7 +145,7 @@ func (f *Feed) add(r *rule) {
 		return
 	}
 	f.mu.Lock()
-	running := f.running
+	running := f.stop != nil
 	if !running { // sources read the rules without a lock
 		for _, other := range f.rules[r.table] {
 			if other.to == r.to && other.options.fingerprint() == r.options.fingerprint() {

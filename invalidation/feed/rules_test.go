@@ -87,15 +87,42 @@ func TestKeys_ErrSkipIgnoresOnlyNullRows(t *testing.T) {
 	}
 }
 
-func TestKeys_AfterRunIsReported(t *testing.T) {
+// idleSource closes its channel once it runs.
+type idleSource chan struct{}
+
+func (started idleSource) Stream(ctx context.Context, to *feed.Sink) error {
+	to.Report(feed.Progress{CaughtUp: true})
+	close(started)
+	<-ctx.Done()
+	return ctx.Err()
+}
+
+func TestRun_RefusesALateRule(t *testing.T) {
 	w := newWorld(t, redistest.Shared(t))
-	rule := func(f *feed.Feed) {
-		feed.Keys(f, "rows", w.rows, func(r feed.Row) (int64, error) { return r.Int64("id") })
-	}
-	f, _ := startSink(t, rule)
-	rule(f)
-	if found := fmt.Sprint(w.client.Check(t.Context())); !strings.Contains(found, "ignores a rule") {
-		t.Errorf("Check = %s", found)
+	byID := func(r feed.Row) (int64, error) { return r.Int64("id") }
+	for want, add := range map[string]func(*feed.Feed){
+		"Keys or Tags of rows": func(f *feed.Feed) { feed.Keys(f, "rows", w.rows, byID) },
+		"Keys or Tags of lists": func(f *feed.Feed) {
+			feed.Tags(f, "lists", w.client, func(feed.Row) ([]string, error) { return nil, nil })
+		},
+		"without a cache or a function": func(f *feed.Feed) { feed.Keys(f, "rows", w.rows, nil) },
+	} {
+		started := make(idleSource)
+		f, err := feed.New(started, feed.Config{Name: "shop", Logger: slog.New(slog.DiscardHandler)})
+		if err != nil {
+			t.Fatal(err)
+		}
+		feed.Keys(f, "rows", w.rows, byID)
+		ended := make(chan error)
+		go func() { ended <- f.Run(t.Context()) }()
+		<-started
+		add(f)
+		if err := <-ended; err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("Run = %v, want %q", err, want)
+		}
+		if found := fmt.Sprint(w.client.Check(t.Context())); !strings.Contains(found, want) {
+			t.Errorf("Check = %s", found)
+		}
 	}
 }
 

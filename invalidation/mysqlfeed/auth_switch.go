@@ -6,13 +6,18 @@ import (
 	"net"
 
 	protocol "github.com/go-mysql-org/go-mysql/mysql"
+	"github.com/go-sql-driver/mysql"
 )
 
-// authSwitchConn works around a defect of go-mysql on a connection without TLS. When the server asks for another
-// authentication plugin, go-mysql takes the terminator of the 20-byte nonce for a part of it. The SHA-2 plugins repeat the
-// nonce to mask the password, so one of 20 or more characters would be refused.
+// authSwitchConn works around two defects of go-mysql, for a server that asks for another authentication plugin on a connection
+// without TLS:
+//
+//   - It uses any plugin, even one that sends the password as text.
+//   - It takes the terminator of the 20-byte nonce for a part of it. The SHA-2 plugins repeat the nonce to mask the
+//     password, so one of 20 or more characters would be refused.
 type authSwitchConn struct {
 	net.Conn
+	config  *mysql.Config
 	packets int    // read so far; the request can only be the second
 	unread  []byte // of the latest one
 }
@@ -31,12 +36,27 @@ func (c *authSwitchConn) Read(p []byte) (int, error) {
 		if err != nil {
 			return 0, err
 		}
+		if err := c.checkPlugin(packet); err != nil {
+			return 0, err
+		}
 		c.packets++
 		c.unread = withoutTerminator(packet)
 	}
 	n := copy(p, c.unread)
 	c.unread = c.unread[n:]
 	return n, nil
+}
+
+// checkPlugin refuses a request to switch to a plugin that the DSN does not allow.
+func (c *authSwitchConn) checkPlugin(packet []byte) error {
+	asksFor := func(plugin string) bool { return bytes.HasPrefix(packet[packetHeaderSize:], []byte("\xfe"+plugin)) }
+	switch {
+	case asksFor(protocol.AUTH_CLEAR_PASSWORD) && !c.config.AllowCleartextPasswords:
+		return mysql.ErrCleartextPassword
+	case asksFor(protocol.AUTH_NATIVE_PASSWORD) && !c.config.AllowNativePasswords:
+		return mysql.ErrNativePassword
+	}
+	return nil
 }
 
 func readPacket(r io.Reader) ([]byte, error) {

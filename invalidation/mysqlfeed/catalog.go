@@ -164,7 +164,7 @@ var (
 	quotedList     = `\(((?:` + quoted + `(?:, ?)?)+)\)`
 	foreignKeyLine = regexp.MustCompile(`(?m)^  CONSTRAINT ` + quoted + ` FOREIGN KEY ` + quotedList + ` REFERENCES (?:(` + quoted + `)\.)?(` + quoted + `) ` + quotedList + `(.*)`)
 	typedColumn    = regexp.MustCompile(`(?m)^  (` + quoted + `) (?:decimal\S+ unsigned )?(uuid|inet4|inet6|zerofill)\b`)
-	columnLine     = regexp.MustCompile(`(?m)^  (` + quoted + `) (\w+(?:\([\d,]+\))?)`)
+	columnLine     = regexp.MustCompile(`(?m)^  (` + quoted + `) (\w+(?:\([\d,]+\))?)(.*)`)
 	keyType        = regexp.MustCompile(`^((tiny|small|medium|big)?int|(var)?char|(tiny|medium|long)?text|uuid)\b|^decimal\(\d+,0\)`) // an enum also equals its number
 	harmlessPart   = regexp.MustCompile(` AUTO_INCREMENT=\d+|,\n  (?:\w+ )?KEY ` + quoted + `.*[^,\n]`)                               // and secondary indexes
 	optionsLine    = regexp.MustCompile(`(?m)^\).*? ENGINE=(\w+).*`)
@@ -186,8 +186,11 @@ func parseDefinition(text, database string) definition {
 		key.updates = strings.Contains(m[5], "ON UPDATE CASCADE") || strings.Contains(m[5], "ON UPDATE SET")
 		def.foreignKeys = append(def.foreignKeys, key)
 	}
+	options := optionsLine.FindString(text)
 	for _, m := range columnLine.FindAllStringSubmatch(text, -1) {
-		def.columns = append(def.columns, feed.Column{Name: unquote(m[1]), Type: m[2], Key: keyType.MatchString(m[2]), OldValue: true})
+		def.columns = append(def.columns, feed.Column{
+			Name: unquote(m[1]), Type: m[2], Key: keyType.MatchString(m[2]), OldValue: true, Inexact: isInexact(m[2], m[3], options),
+		})
 	}
 	for _, m := range typedColumn.FindAllStringSubmatch(text, -1) {
 		def.types[unquote(m[1])] = m[2]

@@ -40,8 +40,24 @@ func (c *connector) configure(ctx context.Context) (*mysql.Config, error) {
 		}
 		config.DialFunc = new(net.Dialer).DialContext
 	}
+	if err := checkPublicKey(config); err != nil {
+		return nil, err
+	}
 	config.Logger = new(mysql.NopLogger) // the feed reports the errors
 	return config, c.logins.Check(credentialsOf(config))
+}
+
+// checkPublicKey refuses serverPubKey where it would be used. go-mysql cannot be given a key, so it would encrypt the password with
+// any that the peer sends.
+func checkPublicKey(config *mysql.Config) error {
+	if config.ServerPubKey == "" || config.Net == "unix" {
+		return nil
+	}
+	secure, err := tlsOf(config)
+	if err == nil && (secure == nil || config.AllowFallbackToPlaintext) {
+		return setupError("the connection for the binary log cannot use serverPubKey: require TLS in Config.DSN instead, as with tls=true")
+	}
+	return err
 }
 
 func credentialsOf(config *mysql.Config) login.Credentials {
@@ -104,7 +120,7 @@ func (c *connector) connectLog(ctx context.Context) (*client.Conn, error) {
 		}
 		context.AfterFunc(ctx, func() { conn.Close() })
 		if secure == nil {
-			return &authSwitchConn{Conn: conn}, nil
+			return &authSwitchConn{Conn: conn, config: config}, nil
 		}
 		return conn, nil
 	}

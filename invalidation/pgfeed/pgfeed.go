@@ -23,6 +23,10 @@ type Config struct {
 	// of up to 40 lowercase letters, digits and underscores. Required.
 	Slot string
 
+	// AllowUnlimitedWAL is for a host that limits slots in another way than max_slot_wal_keep_size. Default: without that
+	// limit, the feed does not create its first slot, because the WAL would fill the disk while no instance runs.
+	AllowUnlimitedWAL bool
+
 	// BeforeConnect can change the configuration of each connection, for example to set a password that
 	// expires. See [ConnectFunc]. Default: none.
 	BeforeConnect ConnectHook `json:"-" yaml:"-"`
@@ -72,7 +76,7 @@ func New(config Config) (*Feed, error) {
 	if len(errs) > 0 {
 		return nil, fmt.Errorf("pgfeed: %w", errors.Join(errs...))
 	}
-	return feed.New(&source{config: withoutPool(parsed), hook: config.BeforeConnect, slot: config.Slot}, feed.Config{Name: config.Slot, Telemetry: config.Telemetry, Logger: config.Logger})
+	return feed.New(&source{config: withoutPool(parsed), hook: config.BeforeConnect, slot: config.Slot, allowsUnlimitedWAL: config.AllowUnlimitedWAL}, feed.Config{Name: config.Slot, Telemetry: config.Telemetry, Logger: config.Logger})
 }
 
 // Keys is [feed.Keys]. The table is named as in SQL: products, shop.products, "Products".

@@ -30,6 +30,15 @@ func (s *source) setup(ctx context.Context, db *database, to *feed.Sink) (follow
 		if err != nil {
 			return err
 		}
+		if !s.worked {
+			refusal, err := s.claimSlot(ctx, conn, to)
+			if err != nil {
+				return err
+			}
+			if refusal != nil {
+				errs = append(errs, refusal)
+			}
+		}
 		found, err := s.readCatalog(ctx, conn, names)
 		if err != nil {
 			return err

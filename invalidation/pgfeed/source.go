@@ -28,6 +28,8 @@ type source struct {
 	slot   string      // also names the publication
 	logins login.Gate
 
+	allowsUnlimitedWAL bool
+
 	worked                bool // setup has succeeded once
 	hasTransactionTimeout bool // the server has that setting
 	run                   serverRun

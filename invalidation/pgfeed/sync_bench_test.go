@@ -27,7 +27,7 @@ func BenchmarkSync(b *testing.B) {
 		{"asynchronous", "off", ""},
 	} {
 		b.Run(c.name, func(b *testing.B) {
-			db, server := pgtest.Start(b, "wal_level=logical", "fsync=on", "synchronous_commit="+c.synchronousCommit), redistest.Shared(b)
+			db, server := pgtest.Start(b, "wal_level=logical", "max_slot_wal_keep_size=1GB", "fsync=on", "synchronous_commit="+c.synchronousCommit), redistest.Shared(b)
 			db.SQL(b, "CREATE TABLE products (id BIGINT PRIMARY KEY, name TEXT); INSERT INTO products VALUES (1, ''); CREATE TABLE other AS SELECT 0 AS n")
 			p, err := openProcess(db.URL, server.Addr(), server.Prefix(b))
 			if err != nil {

@@ -37,16 +37,17 @@ WITH RECURSIVE family AS (
 			-- From version 18, an unpublished generated column in the replica identity makes updates fail.
 			coalesce(min(attname::text) FILTER (WHERE identifies AND attgenerated::text NOT IN ('', coalesce(p.generated, ''))
 				AND current_setting('server_version_num')::int >= 180000), '') AS generated,
-			array_agg((attnum, attname, atttypid, atttypmod, attisdropped, attgenerated)) FILTER (WHERE f.root) AS attributes,
+			array_agg((attnum, attname, atttypid, atttypmod, attisdropped, attgenerated, attcollation)) FILTER (WHERE f.root) AS attributes,
 			array_agg(atttypid) FILTER (WHERE f.root) AS types
 		FROM (
-			SELECT attnum, attname, atttypid, atttypmod, attisdropped, attgenerated, NOT attisdropped AND (c.relreplident = 'f' OR attnum = ANY ((
+			SELECT attnum, attname, atttypid, atttypmod, attisdropped, attgenerated, attcollation, NOT attisdropped AND (c.relreplident = 'f' OR attnum = ANY ((
 				SELECT (indkey::int2[])[0:indnkeyatts - 1] FROM pg_index WHERE indrelid = c.oid AND indisvalid AND indimmediate
 					AND CASE c.relreplident WHEN 'd' THEN indisprimary WHEN 'i' THEN indisreplident END LIMIT 1)::int2[])) AS identifies
 			FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0 OFFSET 0) u) a
 ), type_details AS MATERIALIZED (
 	SELECT jsonb_object_agg(y.oid, to_jsonb(y)) AS by_oid FROM (SELECT DISTINCT unnest(types) AS oid FROM relation) used, LATERAL (
 		SELECT oid, typcategory AS category, typoutput::text AS output,
+			typcategory = 'S' AND (SELECT proname = 'citextout' FROM pg_proc WHERE oid = y.typoutput) AS citext,
 			-- These change values without rewriting the table.
 			(SELECT string_agg(enumlabel, ',' ORDER BY oid) FROM pg_enum
 				WHERE (y.typtype <> 'b' OR y.typelem <> 0) AND enumtypid IN (y.oid, y.typelem, y.typbasetype)) AS labels,
@@ -82,11 +83,18 @@ CROSS JOIN LATERAL (
 	SELECT json_agg(json_build_object('Name', u.attname, 'Omitted', u.attgenerated <> '',
 			'Type', CASE y.output WHEN 'int2out' THEN 'smallint' WHEN 'int4out' THEN 'integer' WHEN 'int8out' THEN 'bigint'
 				WHEN 'uuid_out' THEN 'uuid' ELSE format_type(u.atttypid, u.atttypmod) END,
+			'Inexact', y.output IN ('uuid_out', 'bpcharout') OR y.citext OR u.attcollation IN (SELECT oid FROM pg_collation WHERE NOT collisdeterministic),
+			-- Before version 15, the dependencies of an expression are recorded for its column.
+			'Inputs', CASE WHEN u.attgenerated <> '' THEN ARRAY(
+				SELECT (SELECT attname FROM pg_attribute WHERE attrelid = c.oid AND attnum = refobjsubid) FROM pg_depend
+				WHERE refclassid = 'pg_class'::regclass AND refobjid = c.oid AND refobjsubid > 0 AND (classid, objid, objsubid) IN (
+					('pg_class'::regclass, c.oid, u.attnum::int),
+					('pg_attrdef'::regclass, (SELECT oid FROM pg_attrdef WHERE adrelid = c.oid AND adnum = u.attnum), 0))) END,
 			'Key', y.category IN ('S', 'E') OR y.output IN ('int2out', 'int4out', 'int8out', 'uuid_out')
 				OR format_type(u.atttypid, u.atttypmod) LIKE 'numeric(%,0)') ORDER BY u.attnum) FILTER (WHERE NOT u.attisdropped) AS columns,
 		string_agg(concat_ws(' ', u.attname, u.atttypid, u.attisdropped, y.labels, y.fields,
 			(SELECT oid FROM pg_attrdef WHERE u.attgenerated = 'v' AND adrelid = c.oid AND adnum = u.attnum)), ',' ORDER BY u.attnum) AS definition
-	FROM unnest(c.attributes) u(attnum int2, attname name, atttypid oid, atttypmod int4, attisdropped bool, attgenerated "char")
-	CROSS JOIN jsonb_to_record((SELECT by_oid FROM type_details)->u.atttypid::text) y(category text, output text, labels text, fields text)
+	FROM unnest(c.attributes) u(attnum int2, attname name, atttypid oid, atttypmod int4, attisdropped bool, attgenerated "char", attcollation oid)
+	CROSS JOIN jsonb_to_record((SELECT by_oid FROM type_details)->u.atttypid::text) y(category text, output text, citext bool, labels text, fields text)
 	WHERE c.root) d
 ORDER BY c.asked, c.root DESC, c.oid, c.attached

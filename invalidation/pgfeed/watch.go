@@ -39,7 +39,7 @@ func (s *session) watch(ctx context.Context, polled func()) error {
 			followsAll := !s.late.Load() && len(poller.problems) == 0
 			standingBy := !s.reads.Load() && s.uncovered.Load()
 			caughtUp := s.backlog.CaughtUp(began) && followsAll && !standingBy
-			s.to.Report(feed.Progress{Active: s.reads.Load(), Lag: lag, CaughtUp: caughtUp, Held: state.held(), Findings: findings})
+			s.to.Report(feed.Progress{Active: s.reads.Load(), Lag: lag, CaughtUp: caughtUp, Held: state.held(), Findings: findings, Hazards: s.hazards(state)})
 		}
 		polled()
 		if err := pause(ctx, 2*pollInterval); err != nil {
@@ -65,14 +65,18 @@ func (s *slot) findings(name string) []cache.Finding {
 			Do:       "end the transaction: see pg_stat_activity, or pg_prepared_xacts for PID 0",
 		}}
 	}
-	if s.bound != "-1" {
+	return nil
+}
+
+func (s *session) hazards(state slot) []cache.Finding {
+	if state.bound != unlimited || s.allowsUnlimitedWAL {
 		return nil
 	}
 	return []cache.Finding{{
-		Severity: cache.SeverityWarning,
-		What:     fmt.Sprintf("WAL retention for the slot %s is unlimited (currently %d MB)", name, s.held()>>20),
+		Severity: cache.SeverityError,
+		What:     fmt.Sprintf("WAL retention for the slot %s is unlimited (currently %d MB)", s.slot, state.held()>>20),
 		Why:      "a stopped feed can fill the database disk",
-		Do:       "run ALTER SYSTEM SET max_slot_wal_keep_size = '10GB' and SELECT pg_reload_conf()",
+		Do:       limitWAL,
 	}}
 }
 

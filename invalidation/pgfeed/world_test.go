@@ -32,7 +32,7 @@ type world struct {
 
 func newWorld(t *testing.T, settings ...string) *world {
 	t.Helper()
-	return newWorldWith(t, append(settings, "wal_level=logical")...)
+	return newWorldWith(t, append([]string{"wal_level=logical", "max_slot_wal_keep_size=1GB"}, settings...)...)
 }
 
 func newWorldWith(t *testing.T, settings ...string) *world {

@@ -35,7 +35,7 @@ const createMarks = "CREATE TABLE marks (id SERIAL PRIMARY KEY)"
 // onPostgres returns a pipeline whose connector has not started.
 func onPostgres(t *testing.T, k *kafka, w *worker) *pipeline {
 	t.Helper()
-	db := pgtest.Start(t, "wal_level=logical")
+	db := pgtest.Start(t, "wal_level=logical", "max_slot_wal_keep_size=1GB")
 	address, err := url.Parse(db.URL)
 	must(t, err)
 	p := &pipeline{kafka: k, worker: w, name: pipelineName(t), url: db.URL, config: documentedConfig(t, "PostgresConnector")}

@@ -29,7 +29,7 @@ func TestSync_WorksInAFleetWithTheLastRelease_Long(t *testing.T) {
 	for _, synchronous := range []string{"on", "off"} {
 		for reader, standby := range map[string]string{"today": release, release: "today"} {
 			t.Run(fmt.Sprintf("%s reads, synchronous_commit=%s", reader, synchronous), func(t *testing.T) {
-				db, server := pgtest.Start(t, "wal_level=logical", "synchronous_commit="+synchronous), redistest.Start(t)
+				db, server := pgtest.Start(t, "wal_level=logical", "max_slot_wal_keep_size=1GB", "synchronous_commit="+synchronous), redistest.Start(t)
 				db.SQL(t, "CREATE TABLE users (id BIGINT PRIMARY KEY, name TEXT); INSERT INTO users VALUES (1, '')")
 				start := func(name string) *process {
 					p := startProcess(t, name, exec.Command(programs[name], "-redis", server.Addr(), "-source", db.URL))

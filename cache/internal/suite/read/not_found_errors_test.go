@@ -133,3 +133,48 @@ func TestNotFound_ForwardedInKeyErrors(t *testing.T) {
 		}
 	}
 }
+
+// A handler that tests for its driver's error must see it wherever the absence was cached.
+func TestNotFoundError_MatchesEveryMissingResult(t *testing.T) {
+	errNoRecord, errOther := errors.New("record not found"), errors.New("no such node")
+	hooks := cache.Hooks[string, string]{NotFoundError: errNoRecord, NotFound: func(err error) bool { return err == errOther }}
+	for _, reported := range []error{errNoRecord, fmt.Errorf("query: %w", errNoRecord), errOther, cache.ErrNotFound} {
+		w := NewWorld(t)
+		load := func(context.Context, string) (string, error) { return "", reported }
+		check := func(call string, err error) {
+			t.Helper()
+			if !errors.Is(err, errNoRecord) || !errors.Is(err, cache.ErrNotFound) {
+				t.Errorf("%v: %s = %v", reported, call, err)
+			}
+		}
+		for _, tier := range []cache.Tier{cache.TierLoader, cache.TierRedis} {
+			client := w.Instance(t).Client
+			users := MustNew(t, client, "rows", cache.Single(load), cache.Policy{TTL: time.Hour}, hooks)
+			r, err := users.GetResult(t.Context(), "a")
+			check("GetResult", err)
+			if r.Tier != tier {
+				t.Errorf("%v: the result is from %v, want %v", reported, r.Tier, tier)
+			}
+			AwaitIdle(t, client)
+			_, err = users.Get(t.Context(), "a")
+			check("Get", err)
+			_, err = users.GetCached(t.Context(), "a")
+			check("GetCached", err)
+			_, err = users.Get(cache.Bypass(t.Context()), "a")
+			check("Bypass", err)
+			_, err = users.Fetch(t.Context(), "b", func(ctx context.Context) (string, error) { return load(ctx, "b") })
+			check("Fetch", err)
+
+			byName, err := cache.NewIndex(users, "name", load, func(name string) string { return name })
+			MustDo(t, err)
+			_, err = byName.Get(t.Context(), "ada")
+			check("Index.Get", err)
+			above := MustNew(t, client, "above", cache.Single(users.Get), cache.Policy{TTL: time.Hour})
+			for _, c := range []*cache.Cache[string, string]{users, above} {
+				if rows, err := c.GetMany(t.Context(), []string{"a", "c", "d"}); len(rows) > 0 || err != nil {
+					t.Errorf("%v: GetMany of %s = %v, %v", reported, c.Name(), rows, err)
+				}
+			}
+		}
+	}
+}

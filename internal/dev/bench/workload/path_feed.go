@@ -101,7 +101,7 @@ func medianDelay(byFeed bool, run func(job, *updates) ([]time.Duration, error)) 
 
 // withUpdates calls use with a new database and two caches of its rows.
 func withUpdates(j job, byFeed bool, use func(*updates) error) (err error) {
-	postgres, err := pgproc.New("wal_level=logical")
+	postgres, err := pgproc.New("wal_level=logical", "max_slot_wal_keep_size=1GB")
 	if err != nil {
 		return err
 	}

@@ -1,0 +1,51 @@
+package read
+
+import (
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/go-nearside/nearside/cache"
+	. "github.com/go-nearside/nearside/cache/internal/suite"
+	"github.com/go-nearside/nearside/internal/dev/redistest"
+)
+
+// The client-side cache of go-redis is eventually consistent. It skips the library's commands only because they are not retried.
+func TestClientSideCache_DoesNotDelayALogout(t *testing.T) {
+	server := redistest.Start(t)
+	open := func() (*cache.Cache[string, string], *redis.Client) {
+		rdb := server.Client(t, func(o *redis.Options) {
+			o.ClientSideCacheConfig = &redis.ClientSideCacheConfig{DrainInterval: time.Hour}
+		})
+		client := Open(t, rdb, cache.Config{Namespace: "test", ReadBudget: Patience, WriteBudget: Patience})
+		policy := cache.Authoritative(time.Hour)
+		policy.LocalTTL = cache.Off
+		return MustNew[string, string](t, client, "sessions", nil, policy), rdb
+	}
+	writer, _ := open()
+	reader, rdb := open()
+	for range 20 {
+		MustDo(t, writer.Set(t.Context(), "token", V1))
+		for range 3 {
+			if got, err := reader.Get(t.Context(), "token"); got != V1 {
+				t.Fatalf("after the login: %q, %v", got, err)
+			}
+		}
+		MustDo(t, writer.Invalidate(t.Context(), "token"))
+		if got, err := reader.Get(t.Context(), "token"); !errors.Is(err, cache.ErrNotCached) {
+			t.Fatalf("after the logout: %q, %v", got, err)
+		}
+	}
+	if s := rdb.CSCStats(); s.Hits+s.Misses != 0 {
+		t.Errorf("the library has used the cache of go-redis: %+v", s)
+	}
+
+	for range 2 {
+		MustDo(t, rdb.Exists(t.Context(), "other").Err())
+	}
+	if s := rdb.CSCStats(); s.Hits != 1 {
+		t.Errorf("the cache of go-redis is off: %+v", s)
+	}
+}

@@ -1,0 +1,78 @@
+package mysqlfeed
+
+import (
+	"context"
+	"crypto/rsa"
+	"errors"
+	"math/big"
+	"net"
+	"strings"
+	"testing"
+
+	"github.com/go-sql-driver/mysql"
+
+	"github.com/go-nearside/nearside/invalidation/feed"
+)
+
+// askForPlugin acts as a server that requests an authentication plugin, and returns the client's answer.
+func askForPlugin(conn net.Conn, plugin string) string {
+	defer conn.Close()
+	send := func(sequence byte, body string) {
+		_, _ = conn.Write(append([]byte{byte(len(body)), 0, 0, sequence}, body...))
+	}
+	const capabilities, moreCapabilities = "\x00\x82", "\x08\x00" // protocol 4.1 and secure connections; plugins
+	send(0, "\x0a8.0.0\x00\x01\x00\x00\x0012345678\x00"+capabilities+"\x2d\x02\x00"+moreCapabilities+"\x15"+strings.Repeat("\x00", 10)+"123456789012\x00caching_sha2_password\x00")
+	if _, err := readPacket(conn); err != nil {
+		return ""
+	}
+	send(2, "\xfe"+plugin+"\x0012345678901234567890\x00")
+	answer, err := readPacket(conn)
+	if err != nil {
+		return ""
+	}
+	send(4, "\x00\x00\x00\x02\x00\x00\x00")
+	return string(answer[packetHeaderSize:])
+}
+
+func TestConnectLog_UsesOnlyThePluginsOfTheDSN(t *testing.T) {
+	for _, c := range []struct{ parameters, plugin, refusal string }{
+		{"", "mysql_clear_password", "allowCleartextPasswords"},
+		{"?allowCleartextPasswords=true", "mysql_clear_password", ""},
+		{"?allowNativePasswords=false", "mysql_native_password", "native password"},
+		{"", "mysql_native_password", ""},
+	} {
+		config, err := parseDSN("app:secret@tcp(127.0.0.1:1)/shop" + c.parameters)
+		if err != nil {
+			t.Fatal(err)
+		}
+		client, server := net.Pipe()
+		config.DialFunc = func(context.Context, string, string) (net.Conn, error) { return client, nil }
+		answers := make(chan string, 1)
+		go func() { answers <- askForPlugin(server, c.plugin) }()
+		_, err = (&connector{config: config}).connectLog(t.Context())
+		client.Close()
+		answer := <-answers
+		allowed := err == nil && answer != ""
+		refused := err != nil && answer == "" && strings.Contains(err.Error(), c.refusal)
+		if c.refusal == "" && !allowed || c.refusal != "" && !refused {
+			t.Errorf("%+v: sent %q, error %v", c, answer, err)
+		}
+	}
+}
+
+func TestConfigure_RefusesAPublicKeyThatWouldBeIgnored(t *testing.T) {
+	mysql.RegisterServerPubKey("pinned", &rsa.PublicKey{N: big.NewInt(1), E: 3})
+	defer mysql.DeregisterServerPubKey("pinned")
+	for server, refused := range map[string]bool{
+		"tcp(127.0.0.1:1)/shop?": true, "tcp(127.0.0.1:1)/shop?tls=preferred&": true, "tcp(127.0.0.1:1)/shop?tls=true&": false, "unix(/nowhere)/shop?": false,
+	} {
+		config, err := parseDSN("app:secret@" + server + "serverPubKey=pinned")
+		if err != nil {
+			t.Fatal(err)
+		}
+		_, err = (&connector{config: config}).configure(t.Context())
+		if named := errors.Is(err, feed.ErrSetup) && strings.Contains(err.Error(), "serverPubKey"); named != refused || !refused && err != nil {
+			t.Errorf("%s: %v", server, err)
+		}
+	}
+}
