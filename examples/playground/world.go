@@ -292,7 +292,7 @@ type flood struct {
 
 func newFlood(addr string) (*flood, error) {
 	rdb := redis.NewClient(&redis.Options{Addr: addr})
-	limiter, err := ratelimit.New(rdb, "page", ratelimit.Options{OnFailure: ratelimit.FailLocal(1)})
+	limiter, err := ratelimit.New(rdb, "page", ratelimit.Options{})
 	if err != nil {
 		return nil, errors.Join(err, rdb.Close())
 	}

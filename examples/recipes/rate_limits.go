@@ -16,7 +16,7 @@ import (
 )
 
 func newLoginLimiter(rdb redis.UniversalClient) (*ratelimit.Limiter, error) {
-	// Refuse logins while Redis is down or takes over a second, so that an outage does not allow unlimited guesses.
+	// Refuse logins while Redis is down or takes over a second, so that an outage does not allow five guesses per instance.
 	return ratelimit.New(rdb, "login", ratelimit.Options{OnFailure: ratelimit.FailClosed, Budget: time.Second})
 }
 

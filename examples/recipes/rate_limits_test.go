@@ -58,9 +58,9 @@ func TestAllow_LimitsEachUser(t *testing.T) {
 		expect("ada", 200, "")
 		expect("ada", 429, "2678400")
 		server.Down()
-		for range 3 {
-			expect("grace", 200, "")
-		}
+		expect("grace", 429, "2678400")
+		expect("alan", 200, "")
+		expect("alan", 429, "2678400")
 	})
 }
 

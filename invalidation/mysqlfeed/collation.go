@@ -4,7 +4,6 @@ import "regexp"
 
 var (
 	textType    = regexp.MustCompile(`^((var)?char|(tiny|medium|long)?text|enum|set)\b`)
-	stringValue = regexp.MustCompile(`'(?:[^'\\]|\\.)*'`)
 	collationIn = regexp.MustCompile(` (?:(?:CHARACTER SET |CHARSET=)\w+ )?COLLATE[ =](\w+)| (?:CHARACTER SET |CHARSET=)(\w+)`)
 	exactName   = regexp.MustCompile(`(_0900_bin|_nopad_bin|^binary)$`) // the other binary collations ignore trailing spaces
 )
@@ -16,7 +15,7 @@ func isInexact(columnType, attributes, options string) bool {
 		return columnType == "uuid"
 	}
 	for _, line := range []string{attributes, options} {
-		if m := collationIn.FindStringSubmatch(stringValue.ReplaceAllString(line, "")); m != nil {
+		if m := collationIn.FindStringSubmatch(quotedText.ReplaceAllString(line, "")); m != nil {
 			return !exactName.MatchString(m[1] + m[2])
 		}
 	}

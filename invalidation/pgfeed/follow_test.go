@@ -77,7 +77,9 @@ func TestDDL_TableChangesInvalidate(t *testing.T) {
 				whole := f.Stats().Whole
 				w.postgres.SQL(t, statements)
 				if i+1 < len(test.then) && !strings.HasPrefix(statements, "UPDATE") && statements != restart { // wait for the feed to notice the DDL
-					feedtest.Eventually(t, "it is noticed", func() bool { return f.Stats().Whole > whole || len(p.client.Check(t.Context())) > 1 })
+					feedtest.Eventually(t, "it is noticed", func() bool {
+						return f.Stats().Whole > whole || strings.Contains(fmt.Sprint(p.client.Check(t.Context())), "is skipping a table")
+					})
 				}
 			}
 			feedtest.Eventually(t, "the row is current", func() bool { return p.get(t, 1) == test.want })

@@ -168,6 +168,31 @@ var otherMutants = []mutant{
 		test:  "TestDecoder_InvalidatesTheEntriesOfRecordedEvents$", in: ".", module: "invalidation/kafkafeed",
 	},
 	{
+		name:  "a feed skips a gap in Kafka without invalidating",
+		edits: []edit{{"invalidation/kafkafeed/gaps.go", "batch.All(\"the group is new, or records are lost or unreadable: \" + cause.Error())", "_ = cause"}},
+		test:  "TestGap_InvalidatesOnceAndContinues$", in: ".", module: "invalidation/kafkafeed",
+	},
+	{
+		name:  "a feed ignores the input of a generated column",
+		edits: []edit{{"invalidation/feed/options.go", "ignore = c.ignore", "_ = c"}},
+		test:  "TestIgnore_CountsTheInputsOfGeneratedColumns$", in: ".", module: "invalidation/pgfeed",
+	},
+	{
+		name:  "a feed invalidates one spelling of a key",
+		edits: []edit{{"invalidation/feed/evaluate.go", "return k, row.checkSpelling(reads.names, inexact)", "return k, nil"}},
+		test:  "TestKeys_NoSpellingStaysStale$", in: ".", module: "invalidation/pgfeed",
+	},
+	{
+		name:  "reads use the client-side cache of go-redis",
+		edits: []edit{{"internal/transport/command.go", "NoRetry() bool { return true }", "NoRetry() bool { return false }"}},
+		test:  "TestClientSideCache_DoesNotDelayALogout$", in: "./cache/internal/suite/read",
+	},
+	{
+		name:  "one charge covers every request of a batch",
+		edits: []edit{{"ratelimit/httplimit/charge.go", "cost.Swap(0)", "cost.Load()"}},
+		test:  "TestNested_ChargesEachRequestOfABatch$", in: "./ratelimit/httplimit",
+	},
+	{
 		name:  "a trimmed stream reports no gap",
 		edits: []edit{{"invalidation/streamfeed/lua/read.lua", "removed > group['entries-read'] or ", ""}},
 		test:  "TestGap_InvalidatesAll$", in: "./invalidation/streamfeed",

@@ -234,7 +234,7 @@ var tablesMutants = []mutant{
 	},
 	{
 		name:  "tables: a rule is skipped although its key has changed",
-		edits: []edit{{"invalidation/feed/options.go", " && !slices.ContainsFunc(after.reads.names, mayDiffer)", ""}},
+		edits: []edit{{"invalidation/feed/options.go", " && !slices.ContainsFunc(read, mayDiffer)", ""}},
 		test:  "TestUpdate_ConcernsOnlyRulesWhoseColumnsMayHaveChanged", in: "./invalidation/feed",
 	},
 	{
