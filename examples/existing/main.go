@@ -1,6 +1,6 @@
 // Command existing is the service of docs/existing-service.md. It caches a data layer without a call that invalidates. Set
-// DATABASE_URL to a PostgreSQL with wal_level=logical, and REDIS_URL to turn caching on. FEED_DATABASE_URL gives the feed its
-// own role.
+// DATABASE_URL to a PostgreSQL with wal_level=logical and a max_slot_wal_keep_size, and REDIS_URL to turn caching on.
+// FEED_DATABASE_URL gives the feed its own role.
 package main
 
 import (

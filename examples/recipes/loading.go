@@ -4,6 +4,7 @@ import (
 	"context"
 	"strings"
 	"time"
+	"uuid"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -64,5 +65,11 @@ func newDevices(client *cache.Client, db *pgxpool.Pool) (*cache.Cache[string, De
 
 var notHex = strings.NewReplacer("-", "", "{", "", "}", "")
 
-// normalizeUUID covers the forms that PostgreSQL accepts: upper case, braces, and other hyphens.
-func normalizeUUID(id string) string { return strings.ToLower(notHex.Replace(id)) }
+// normalizeUUID converts the forms that PostgreSQL accepts, with upper case, braces or other hyphens, to the one that it prints.
+func normalizeUUID(id string) string {
+	parsed, err := uuid.Parse(notHex.Replace(id))
+	if err != nil {
+		return id
+	}
+	return parsed.String()
+}

@@ -4,7 +4,7 @@
 //	REDIS_URL=redis://... DATABASE_URL=postgres://... go run -C examples ./shop
 //
 // REPLICA_URL adds a PostgreSQL read replica. With -feed, the shop also captures external writes, which
-// requires wal_level=logical.
+// requires wal_level=logical and a max_slot_wal_keep_size.
 //
 //	GET /products/{id}                  one product
 //	GET /products?ids=1,2,3             a batch
@@ -49,7 +49,7 @@ import (
 func main() {
 	addr := flag.String("addr", "localhost:8080", "listen address")
 	operators := flag.String("operators", "localhost:6060", "address of the inspect page and metrics")
-	feed := flag.Bool("feed", false, "capture external writes to DATABASE_URL; requires wal_level=logical")
+	feed := flag.Bool("feed", false, "capture external writes to DATABASE_URL; requires wal_level=logical and a max_slot_wal_keep_size")
 	rate := flag.Int64("rate", 100, "requests per second per client; 0 disables the limit")
 	lag := flag.Duration("replica-lag", time.Second, "maximum delay of REPLICA_URL")
 	sessions := flag.Bool("sessions", true, "let clients read their own writes on every instance")

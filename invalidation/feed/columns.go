@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
+	"uuid"
 
 	"github.com/go-nearside/nearside/internal/errlist"
 )
@@ -92,27 +93,49 @@ func (r *rule) learn(columns []Column, sent Row) error {
 		if sent.index(r.options.Ignore, column.Name) < 0 {
 			c.ignore = slices.DeleteFunc(c.ignore, func(name string) bool { return sent.index(column.Inputs, name) >= 0 })
 		}
-		if column.Inexact && r.keepsSpelling {
+		parsed := column.Type == "uuid" && r.parsesUUID
+		if column.Inexact && r.keepsSpelling && !parsed {
 			c.inexact = append(c.inexact, column.Name)
 		}
 	}
 	if earlier := r.catalog.Load(); earlier != nil { // the function may be running by now
 		c.probed = earlier.probed
 	} else if len(c.inexact) > 0 {
-		sent.values = slices.Repeat([][]byte{[]byte("1")}, len(sent.columns))
-		c.probed, _ = r.reads(sent)
+		c.probed, _ = r.reads(withPlaceholders(sent, columns))
 	}
 	r.catalog.Store(c)
 	return sent.checkSpelling(c.probed, c.inexact)
 }
 
-// hasString reports whether a type of keys can hold text as a caller has spelled it.
-func hasString(t reflect.Type) bool {
-	switch t.Kind() {
-	case reflect.Array:
-		return hasString(t.Elem())
-	case reflect.Struct:
-		return slices.ContainsFunc(slices.Collect(t.Fields()), func(f reflect.StructField) bool { return hasString(f.Type) })
+// withPlaceholders gives a row values that most functions can parse, so that they read on.
+func withPlaceholders(sent Row, columns []Column) Row {
+	for _, c := range columns {
+		switch {
+		case c.Omitted:
+		case c.Type == "uuid":
+			sent.values = append(sent.values, []byte(uuid.Max().String()))
+		default:
+			sent.values = append(sent.values, []byte("1"))
+		}
 	}
-	return t.Kind() == reflect.String || t.Kind() == reflect.Interface
+	return sent
+}
+
+// contains reports whether a type of keys, or one of its parts, matches.
+func contains(t reflect.Type, matches func(reflect.Type) bool) bool {
+	switch {
+	case matches(t):
+		return true
+	case t.Kind() == reflect.Array:
+		return contains(t.Elem(), matches)
+	case t.Kind() == reflect.Struct:
+		return slices.ContainsFunc(slices.Collect(t.Fields()), func(f reflect.StructField) bool { return contains(f.Type, matches) })
+	}
+	return false
+}
+
+func isText(t reflect.Type) bool { return t.Kind() == reflect.String || t.Kind() == reflect.Interface }
+
+func isUUID(t reflect.Type) bool {
+	return t.Kind() == reflect.Array && t.ConvertibleTo(reflect.TypeFor[[16]byte]())
 }

@@ -43,10 +43,10 @@ func (e *oldValueError) remedy(table string) string {
 type spellingError struct{ column string }
 
 func (e *spellingError) Error() string {
-	return fmt.Sprintf("the rule reads the column %q, which the database also matches in other spellings, such as upper case", e.column)
+	return fmt.Sprintf("the rule reads the column %q, whose type or collation lets the database find one value under several spellings", e.column)
 }
 
-const spellingRemedy = "set Hooks.Normalize of the cache, so that all spellings share an entry; see docs/keys.md"
+const spellingRemedy = "set Hooks.Normalize of the cache, so that they share an entry; see 'Several spellings of one key' in docs/keys.md"
 
 // evaluate calls the function of a rule and records the columns that it reads. It returns ErrSkip only if the
 // row can safely be skipped.

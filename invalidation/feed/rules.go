@@ -29,6 +29,7 @@ type rule struct {
 	declaration feedhook.Declaration // nil unless package tables has added the rule
 
 	keepsSpelling bool                        // its cache has an entry for each spelling of a key
+	parsesUUID    bool                        // its key has a field for one
 	catalog       atomic.Pointer[ruleCatalog] // nil unless the source knows the columns
 }
 
@@ -71,7 +72,8 @@ func KeysWith[K comparable, V any](f *Feed, table string, c *cache.Cache[K, V], 
 	r := &rule{table: table, to: target{c.Client(), c}, cache: hook.Of(c), name: fmt.Sprintf("cache %q", c.Name()), options: options}
 	r.drops = func(full func()) drops { return &dropSet[K]{some: c.Invalidate, all: c.InvalidateAll, full: full} }
 	r.call = func(row Row) { _, _ = key(row) }
-	r.keepsSpelling = hasString(reflect.TypeFor[K]()) && !r.cache.Normalizes()
+	r.keepsSpelling = contains(reflect.TypeFor[K](), isText) && !r.cache.Normalizes()
+	r.parsesUUID = contains(reflect.TypeFor[K](), isUUID)
 	r.add = func(b *Batch, row Row) error {
 		k, err := keyOf(key, row, r.catalog.Load().inexactColumns())
 		if err == nil {

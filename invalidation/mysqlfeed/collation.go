@@ -12,7 +12,7 @@ var (
 // TABLE, and options is the line of the table's options.
 func isInexact(columnType, attributes, options string) bool {
 	if !textType.MatchString(columnType) {
-		return columnType == "uuid"
+		return columnType == "uuid" || columnType == "inet4" || columnType == "inet6"
 	}
 	for _, line := range []string{attributes, options} {
 		if m := collationIn.FindStringSubmatch(quotedText.ReplaceAllString(line, "")); m != nil {

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+	"uuid"
 
 	"github.com/go-nearside/nearside/cache"
 	"github.com/go-nearside/nearside/cache/tables"
@@ -20,7 +21,7 @@ const topicsSchema = `
 	CREATE EXTENSION citext; CREATE DOMAIN email AS citext;
 	CREATE COLLATION caseless (provider = icu, locale = 'und-u-ks-level2', deterministic = false);
 	CREATE TABLE topics (id BIGINT PRIMARY KEY, title TEXT, exact VARCHAR(9) COLLATE "C",
-		slug CITEXT, owner email, label TEXT COLLATE caseless, code CHAR(9), token UUID);
+		slug CITEXT, owner email, label TEXT COLLATE caseless, code CHAR(9), token UUID, host INET);
 	ALTER TABLE topics REPLICA IDENTITY FULL;
 	INSERT INTO topics (id, title, slug) VALUES (7, 'old', 'NEWS')`
 
@@ -46,28 +47,40 @@ func TestKeys_RefusesAnInexactColumnWithoutNormalize(t *testing.T) {
 	w.postgres.SQL(t, topicsSchema)
 	p := w.process(t)
 	plain := p.topics(t, "plain", nil)
-	for _, column := range []string{"slug", "owner", "label", "code", "token"} {
+	for _, column := range []string{"slug", "owner", "label", "code", "token", "host"} {
 		f := w.feed(t, slog.DiscardHandler)
 		pgfeed.Keys(f, "topics", plain, textOf(column))
 		mustRefuse(t, f, "Hooks.Normalize")
 	}
 
 	type key struct {
-		ID   int64
-		Slug string
+		ID    int64
+		Token uuid.UUID
+		Slug  string
 	}
 	composite, err := cache.New[key, string](p.client, "composite", nil, cache.Policy{TTL: time.Hour})
 	if err != nil {
 		t.Fatal(err)
 	}
-	f := w.feed(t, slog.DiscardHandler)
-	pgfeed.Keys(f, "topics", composite, func(r pgfeed.Row) (k key, err error) {
-		if k.ID, err = r.Int64("id"); err == nil {
-			k.Slug, err = r.Text("slug")
-		}
-		return k, err
-	})
-	mustRefuse(t, f, `"slug"`)
+	withText := func(column string) *pgfeed.Feed {
+		f := w.feed(t, slog.DiscardHandler)
+		pgfeed.Keys(f, "topics", composite, func(r pgfeed.Row) (k key, err error) {
+			if k.ID, err = r.Int64("id"); err != nil {
+				return k, err
+			}
+			token, _ := r.Lookup("token")
+			if k.Token, err = uuid.Parse(token); err != nil {
+				return k, err
+			}
+			k.Slug, err = r.Text(column)
+			return k, err
+		})
+		return f
+	}
+	mustRefuse(t, withText("slug"), `"slug"`)
+	exact := withText("title")
+	feedtest.Run(t, exact)
+	reads(t, exact)
 }
 
 func TestKeys_NoSpellingStaysStale(t *testing.T) {

@@ -4,8 +4,8 @@
 //	pgfeed.Keys(f, "products", products, func(r pgfeed.Row) (int64, error) { return r.Int64("id") })
 //	go func() { failed <- f.Run(ctx) }() // in each instance
 //
-// It is a separate module and needs PostgreSQL 14 or later with wal_level = logical. Package feed
-// documents the guarantees. For setup, removal and WAL retention, see
+// It is a separate module and needs PostgreSQL 14 or later with wal_level = logical and a max_slot_wal_keep_size.
+// Package feed documents the guarantees. For setup, removal and WAL retention, see
 // https://github.com/go-nearside/nearside/blob/main/docs/postgresql.md.
 //
 // # Multiple instances

@@ -83,7 +83,7 @@ CROSS JOIN LATERAL (
 	SELECT json_agg(json_build_object('Name', u.attname, 'Omitted', u.attgenerated <> '',
 			'Type', CASE y.output WHEN 'int2out' THEN 'smallint' WHEN 'int4out' THEN 'integer' WHEN 'int8out' THEN 'bigint'
 				WHEN 'uuid_out' THEN 'uuid' ELSE format_type(u.atttypid, u.atttypmod) END,
-			'Inexact', y.output IN ('uuid_out', 'bpcharout') OR y.citext OR u.attcollation IN (SELECT oid FROM pg_collation WHERE NOT collisdeterministic),
+			'Inexact', y.output IN ('uuid_out', 'bpcharout', 'inet_out', 'cidr_out', 'macaddr_out', 'macaddr8_out') OR y.citext OR u.attcollation IN (SELECT oid FROM pg_collation WHERE NOT collisdeterministic),
 			-- Before version 15, the dependencies of an expression are recorded for its column.
 			'Inputs', CASE WHEN u.attgenerated <> '' THEN ARRAY(
 				SELECT (SELECT attname FROM pg_attribute WHERE attrelid = c.oid AND attnum = refobjsubid) FROM pg_depend

@@ -2,6 +2,7 @@ package httplimit
 
 import (
 	"context"
+	"iter"
 	"net/http"
 	"slices"
 	"sync/atomic"
@@ -33,6 +34,9 @@ func (h *handler) charge(ctx context.Context, client string, cost int64, limits 
 	paid := &receipt{outer: outer, limiter: h.limiter, client: client, charges: make([]charge, len(limits))}
 	var due []ratelimit.Request // one for each cost
 	for i, limit := range limits {
+		if outer.redefines(h.limiter, client, limit) {
+			limit.Name = "" // the two would otherwise charge one counter
+		}
 		covered := outer.take(h.limiter, client, limit)
 		paid.charges[i].limit = limit
 		paid.charges[i].cost.Store(max(cost, covered))
@@ -57,20 +61,40 @@ func (h *handler) charge(ctx context.Context, client string, cost int64, limits 
 	return decision, paid, err
 }
 
-// take returns the cost that has been charged to the counter of a limit, and removes it from its receipt.
-func (r *receipt) take(limiter *ratelimit.Limiter, client string, limit ratelimit.Limit) int64 {
-	counters := hook.Of(limiter)
-	for ; r != nil; r = r.outer {
-		if r.client != client || !counters.SharesCounters(hook.Of(r.limiter)) {
-			continue
-		}
-		for i := range r.charges {
-			if counters.SameCounter(r.charges[i].limit, limit) {
-				return r.charges[i].cost.Swap(0)
+// chargesOf returns the charges of a client in the counters of a limiter, starting with the latest.
+func (r *receipt) chargesOf(limiter *ratelimit.Limiter, client string) iter.Seq[*charge] {
+	return func(yield func(*charge) bool) {
+		for r := r; r != nil; r = r.outer {
+			if r.client != client || !hook.Of(limiter).SharesCounters(hook.Of(r.limiter)) {
+				continue
+			}
+			for i := range r.charges {
+				if !yield(&r.charges[i]) {
+					return
+				}
 			}
 		}
 	}
+}
+
+// take returns the cost that has been charged to the counter of a limit, and removes it from its receipt.
+func (r *receipt) take(limiter *ratelimit.Limiter, client string, limit ratelimit.Limit) int64 {
+	for c := range r.chargesOf(limiter, client) {
+		if hook.Of(limiter).SameCounter(c.limit, limit) {
+			return c.cost.Swap(0)
+		}
+	}
 	return 0
+}
+
+// redefines reports whether a limit has the name of one that has been charged, but other numbers.
+func (r *receipt) redefines(limiter *ratelimit.Limiter, client string, limit ratelimit.Limit) bool {
+	for c := range r.chargesOf(limiter, client) {
+		if c.limit.Name == limit.Name && c.limit.ShadowMode == limit.ShadowMode {
+			return !hook.Of(limiter).SameCounter(c.limit, limit)
+		}
+	}
+	return false
 }
 
 // serve calls a handler with the receipt in the context.

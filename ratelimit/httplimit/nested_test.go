@@ -60,19 +60,21 @@ func TestNested_ChargesEachCounterOnce(t *testing.T) {
 		layers []httplimit.Options // from the outside
 		want   int
 	}{
-		"the same limit":            {[]httplimit.Options{limits(ten), limits(ten)}, 10},
-		"three times":               {[]httplimit.Options{limits(ten), limits(ten), limits(ten)}, 10},
-		"around another":            {[]httplimit.Options{limits(ten), limits(ratelimit.PerHour(99)), limits(ten)}, 10},
-		"a name":                    {[]httplimit.Options{limits(ten.Named("api")), limits(ten.Named("api"))}, 10},
-		"another spelling":          {[]httplimit.Options{limits(ten), limits(ratelimit.Per(20, 2*time.Hour).Burst(10))}, 10},
-		"beside a lower limit":      {[]httplimit.Options{limits(ten), limits(ten, ratelimit.PerHour(7))}, 7},
-		"a higher cost":             {[]httplimit.Options{limits(ten), costing(2, ten)}, 5},
-		"a lower cost":              {[]httplimit.Options{costing(2, ten), limits(ten), costing(2, ten)}, 5},
-		"a higher cost for two":     {[]httplimit.Options{limits(ten), costing(2, ten, ratelimit.PerHour(8))}, 4},
-		"after its shadow":          {[]httplimit.Options{limits(ten.Shadow()), limits(ten)}, 10},
-		"another client":            {[]httplimit.Options{limits(ten), otherClient}, 2},
-		"another algorithm":         {[]httplimit.Options{limits(ten), costing(5, ten.Strict())}, 2},
-		"the same limit, elsewhere": {[]httplimit.Options{limits(ten), limits(ten.Named("route"))}, 10},
+		"the same limit":             {[]httplimit.Options{limits(ten), limits(ten)}, 10},
+		"three times":                {[]httplimit.Options{limits(ten), limits(ten), limits(ten)}, 10},
+		"around another":             {[]httplimit.Options{limits(ten), limits(ratelimit.PerHour(99)), limits(ten)}, 10},
+		"a name":                     {[]httplimit.Options{limits(ten.Named("api")), limits(ten.Named("api"))}, 10},
+		"a name with fewer requests": {[]httplimit.Options{limits(ten.Named("api")), limits(ratelimit.PerHour(3).Named("api"))}, 3},
+		"a name with more requests":  {[]httplimit.Options{limits(ten.Named("api")), limits(ratelimit.PerHour(99).Named("api"))}, 10},
+		"another spelling":           {[]httplimit.Options{limits(ten), limits(ratelimit.Per(20, 2*time.Hour).Burst(10))}, 10},
+		"beside a lower limit":       {[]httplimit.Options{limits(ten), limits(ten, ratelimit.PerHour(7))}, 7},
+		"a higher cost":              {[]httplimit.Options{limits(ten), costing(2, ten)}, 5},
+		"a lower cost":               {[]httplimit.Options{costing(2, ten), limits(ten), costing(2, ten)}, 5},
+		"a higher cost for two":      {[]httplimit.Options{limits(ten), costing(2, ten, ratelimit.PerHour(8))}, 4},
+		"after its shadow":           {[]httplimit.Options{limits(ten.Shadow()), limits(ten)}, 10},
+		"another client":             {[]httplimit.Options{limits(ten), otherClient}, 2},
+		"another algorithm":          {[]httplimit.Options{limits(ten), costing(5, ten.Strict())}, 2},
+		"the same limit, elsewhere":  {[]httplimit.Options{limits(ten), limits(ten.Named("route"))}, 10},
 	} {
 		for _, kind := range []string{"one limiter", "limiters of one name", "local"} {
 			name := name + ", " + kind
