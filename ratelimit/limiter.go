@@ -22,8 +22,8 @@ import (
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
-// Limiter is a rate limiter, which is distributed unless it comes from [NewLocal]. Create one per process for each kind of operation. It is safe
-// for concurrent use.
+// Limiter is a rate limiter, which is distributed unless it comes from [NewLocal]. Create one per process for each
+// kind of operation. It is safe for concurrent use.
 type Limiter struct {
 	limitHook
 	options    Options

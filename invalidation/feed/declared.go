@@ -19,7 +19,7 @@ type inside struct{ feed *Feed }
 func (h inside) Declare(table string, d feedhook.Declaration) {
 	h.feed.mu.Lock()
 	defer h.feed.mu.Unlock()
-	if h.feed.stop != nil { // the rule was refused
+	if len(h.feed.errs) > 0 { // a rule was refused, so the feed does not run
 		return
 	}
 	rules := h.feed.rules[table]

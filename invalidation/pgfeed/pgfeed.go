@@ -23,8 +23,8 @@ type Config struct {
 	// of up to 40 lowercase letters, digits and underscores. Required.
 	Slot string
 
-	// AllowUnlimitedWAL is for a host that limits slots in another way than max_slot_wal_keep_size. Default: without that
-	// limit, the feed does not create its first slot, because the WAL would fill the disk while no instance runs.
+	// AllowUnlimitedWAL is for a host that limits slots in another way than max_slot_wal_keep_size. Otherwise the feed does not
+	// create its first slot without that limit, because the WAL would fill the disk while no instance runs. Default: false.
 	AllowUnlimitedWAL bool
 
 	// BeforeConnect can change the configuration of each connection, for example to set a password that

@@ -218,7 +218,7 @@ func TestSetup_NamesTheRealCause(t *testing.T) {
 func TestRun_OnAStandbyWaitsForItsPromotion(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
-	w.postgres = w.postgres.Standby(t, "wal_level=logical")
+	w.postgres = w.postgres.Standby(t, "wal_level=logical", "max_slot_wal_keep_size=1GB")
 	p := w.process(t)
 	f := w.feed(t, slog.DiscardHandler)
 	pgfeed.Keys(f, "products", p.products, byID)
