@@ -76,7 +76,8 @@ func (id *identity) note(states []State, now time.Time) {
 	}
 }
 
-// usage returns the current usage of a limit.
+// usage returns the current usage of a limit. If its numbers have changed, that is a copy, which takes effect with keep: a call
+// that is not charged must not reduce the usage to its own capacity.
 func (id *identity) usage(l Limit, b bucket, now time.Time) *usage {
 	group := b.group()
 	u := id.find(group)
@@ -92,15 +93,23 @@ func (id *identity) usage(l Limit, b bucket, now time.Time) *usage {
 		}
 	}
 	if u == nil {
-		u = &usage{group: group}
+		u = &usage{group: group, version: b}
 		id.usages = append(id.usages, u)
+	}
+	if u.version != b {
+		u = u.as(l, b)
 	}
 	if b.kind == kindCalendar {
 		u.end = time.Unix(b.n+b.u, 0)
 	}
-	u.adopt(l, b)
 	u.advance(l, now)
 	return u
+}
+
+func (id *identity) keep(u *usage) {
+	if kept := id.find(u.group); kept != u && kept != nil {
+		*kept = *u
+	}
 }
 
 func (id *identity) find(group bucket) *usage {

@@ -73,6 +73,7 @@ func (m *localLimits) learn(c *call, now time.Time) {
 		}
 		if charged || used > u.used {
 			u.set(s.Limit, used, at)
+			id.keep(u)
 		}
 	}
 }
@@ -104,6 +105,7 @@ func (m *localLimits) decide(c *call) Result {
 		u, s := all[i], &result.Limits[i]
 		if result.Allowed && !c.peek {
 			u.charge(l, costs[i], now)
+			id.keep(u)
 		}
 		left := math.Floor(max(0, float64(l.capacity())-u.used)*shares[i] + rounding)
 		s.Remaining = int64(left)
@@ -134,10 +136,11 @@ func (m *localLimits) settle(c *call, difference int64, now time.Time) {
 		if cost < 0 {
 			u.refund(l, -cost, c.answered, now)
 		} else if l.window() {
-			u.charge(l, min(cost, float64(l.capacity())), now)
+			u.charge(l, min(cost, max(0, float64(l.capacity())-u.used)), now)
 		} else {
 			u.charge(l, min(cost, max(0, 10*float64(l.capacity())-u.used)), now)
 		}
+		id.keep(u)
 	}
 }
 

@@ -151,6 +151,28 @@ func TestNewLocal_SupportsEveryCall(t *testing.T) {
 	})
 }
 
+func TestNewLocal_ChangingLimitKeepsItsUsage(t *testing.T) {
+	for _, plan := range []ratelimit.Limit{ratelimit.PerHour(100), ratelimit.PerHour(100).Fixed(), ratelimit.PerHour(100).Strict()} {
+		for name, other := range map[string]ratelimit.Limit{"smaller": ratelimit.PerHour(5).Strict(), "fixed": ratelimit.PerHour(100).Fixed()} {
+			synctest.Test(t, func(t *testing.T) {
+				l, passed := newLocal(t, ratelimit.Options{}), 0
+				for i := range 1000 {
+					limit := plan
+					if i%10 == 9 {
+						limit = other
+					}
+					if allow(t, l, "id", 1, limit.Named("plan")).Allowed {
+						passed++
+					}
+				}
+				if passed != 100 {
+					t.Errorf("%+v and a %s one: %d calls passed, want 100", plan, name, passed)
+				}
+			})
+		}
+	}
+}
+
 func TestNew_RefusesUnprintableNames(t *testing.T) {
 	for _, name := range []string{"", "api\n", "\x1b[2J", "\xff"} {
 		if _, err := ratelimit.NewLocal(name, ratelimit.Options{}); !errors.As(err, new(*ratelimit.ConfigError)) {

@@ -31,12 +31,16 @@ type logged struct {
 	cost        float64
 }
 
-// adopt switches to other numbers of the limit. As in Redis, at most their capacity carries over.
-func (u *usage) adopt(l Limit, version bucket) {
-	if version != u.version {
-		u.version = version
-		u.set(l, min(u.used, float64(l.capacity())), u.at)
+// as returns a copy for other numbers of the limit. As in Redis, at most their capacity carries over.
+func (u *usage) as(l Limit, version bucket) *usage {
+	other := *u
+	other.version = version
+	other.log = nil
+	if l.StrictWindow {
+		other.log = slices.Clone(u.log)
 	}
+	other.set(l, min(u.used, float64(l.capacity())), u.at)
+	return &other
 }
 
 // advance restores the capacity that has become available by now.

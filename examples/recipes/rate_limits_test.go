@@ -58,7 +58,7 @@ func TestAllow_LimitsEachUser(t *testing.T) {
 		expect("ada", 200, "")
 		expect("ada", 429, "2678400")
 		server.Down()
-		expect("grace", 429, "2678400")
+		expect("ada", 429, "2678400")
 		expect("alan", 200, "")
 		expect("alan", 429, "2678400")
 	})

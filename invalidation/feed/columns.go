@@ -73,6 +73,7 @@ func (s *Sink) CheckColumns(table string, columns []Column, ignoreCase bool) (wi
 
 // ruleCatalog is what the columns of its table mean for a rule. It is immutable.
 type ruleCatalog struct {
+	sent    []string // the columns that its rows should have
 	ignore  []string // Options.Ignore, without the inputs of generated columns that matter
 	inexact []string // the columns that the function must not read
 	probed  []string // those that it has read from a row of placeholders
@@ -88,7 +89,7 @@ func (c *ruleCatalog) inexactColumns() []string {
 // learn records the columns of the rule's table. It returns an error if the function is known to read an inexact one. sent
 // has the names of those that are in the rows.
 func (r *rule) learn(columns []Column, sent Row) error {
-	c := &ruleCatalog{ignore: slices.Clone(r.options.Ignore)}
+	c := &ruleCatalog{sent: sent.columns, ignore: slices.Clone(r.options.Ignore)}
 	for _, column := range columns {
 		if sent.index(r.options.Ignore, column.Name) < 0 {
 			c.ignore = slices.DeleteFunc(c.ignore, func(name string) bool { return sent.index(column.Inputs, name) >= 0 })

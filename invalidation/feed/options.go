@@ -70,12 +70,15 @@ func (r *rule) watched(all Row) []string {
 	if len(r.options.Ignore) == 0 {
 		return r.options.Columns
 	}
-	ignore := r.options.Ignore
+	ignore, columns := r.options.Ignore, slices.Concat(all.columns, all.omitted)
 	if c := r.catalog.Load(); c != nil {
 		ignore = c.ignore
+		if !slices.Equal(columns, c.sent) { // a child table omits the columns that only it generates
+			columns = append(columns, c.sent...)
+		}
 	}
 	ignored := func(column string) bool { return all.index(ignore, column) >= 0 }
-	return slices.DeleteFunc(slices.Concat(all.columns, all.omitted), ignored)
+	return slices.DeleteFunc(columns, ignored)
 }
 
 // skips reports whether an update is irrelevant to a rule. See Batch.Update for the arguments.

@@ -14,6 +14,7 @@ import (
 	"github.com/go-nearside/nearside/cache/cachetest"
 	"github.com/go-nearside/nearside/internal/dev/fakelog"
 	"github.com/go-nearside/nearside/internal/dev/feedtest"
+	"github.com/go-nearside/nearside/internal/dev/redistest"
 	"github.com/go-nearside/nearside/invalidation/feed"
 )
 
@@ -176,4 +177,22 @@ func TestKeysWith_IgnoredColumnKeepsTheEntry(t *testing.T) {
 			t.Errorf("%d loads", n)
 		}
 	})
+}
+
+// In PostgreSQL 14 and 15, a child table can generate a column that is an ordinary one in its parent.
+func TestUpdate_CountsAColumnThatTheRowLacks(t *testing.T) {
+	w := newWorld(t, redistest.Shared(t))
+	_, sink := startSink(t, func(f *feed.Feed) {
+		feed.KeysWith(f, "rows", w.rows, func(r feed.Row) (int64, error) { return r.Int64("id") }, feed.Options{Ignore: []string{"views"}})
+	})
+	if _, err := sink.CheckColumns("rows", []feed.Column{{Name: "id"}, {Name: "views"}, {Name: "score"}}, false); err != nil {
+		t.Fatal(err)
+	}
+	for _, columns := range [][]string{{"id", "views", "score"}, {"id", "views"}} {
+		batch := sink.Batch()
+		batch.Update("rows", func(column string) bool { return column != "views" }, feed.NewRow(columns, [][]byte{[]byte("1")}).Complete())
+		if complete := len(columns) == 3; batch.Empty() != complete {
+			t.Errorf("%v: empty is %v", columns, batch.Empty())
+		}
+	}
 }

@@ -266,6 +266,59 @@ func (c silentConn) Write(p []byte) (int, error) {
 	return c.Conn.Write(p)
 }
 
+// Requests for metadata go to any broker. One of them waiting must not hold up the records of the others.
+func TestRun_ReadsWhileAnotherBrokerHangs(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, kfake.NumBrokers(2))
+	must(t, errors.Join(w.kafka.MoveTopicPartition(topic, 0, 0), w.kafka.MoveTopicPartition(topic, 1, 1)))
+	_, stop := w.run(t)
+	w.awaitCommitted(t)
+	group := w.group(t).Group
+	stop()
+	healthy := w.kafka.CoordinatorFor(group)
+	producer, err := kgo.NewClient(kgo.SeedBrokers(w.kafka.ListenAddrs()...), kgo.RecordPartitioner(kgo.ManualPartitioner()))
+	must(t, err)
+	defer producer.Close()
+	produce := func() {
+		must(t, producer.ProduceSync(t.Context(), &kgo.Record{Topic: topic, Partition: healthy, Value: []byte(event("u"))}).FirstErr())
+	}
+	produce()
+
+	var hangs, never atomic.Bool
+	f := w.runWith(t, w.products, kafkafeed.Config{Options: []kgo.Opt{kgo.Dialer(func(ctx context.Context, network, address string) (net.Conn, error) {
+		conn, err := new(net.Dialer).DialContext(ctx, network, address)
+		if address == w.kafka.ListenAddrs()[healthy] {
+			return silentConn{conn, &never}, err
+		}
+		return silentConn{conn, &hangs}, err
+	})}})
+	feedtest.Eventually(t, "the feed is current", func() bool { return f.Stats().Current })
+	hangs.Store(true)
+	for range 3 {
+		w.awaitFinding(t, "every broker replies")
+		w.get(t, 1)
+		want := w.number.Add(1)
+		produce()
+		feedtest.Eventually(t, "the invalidation", func() bool { return w.get(t, 1) == want })
+	}
+	if problem := f.Stats().Problem; problem != nil {
+		t.Error(problem)
+	}
+}
+
+func TestGap_IsNotRepeatedWithoutNewRecords(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	fault := w.kafka.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Fetch}, Partitions: []int32{0}, Err: kerr.CorruptMessage, Count: -1})
+	commits := w.kafka.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetCommit}, Partitions: []int32{0}, Observe: true, Count: -1})
+	f, _ := w.run(t)
+	feedtest.Eventually(t, "the gap has been closed three times", func() bool { return commits.Hits() >= 3 })
+	if n := f.Stats().Whole; n != 1 || fault.Hits() == 0 {
+		t.Errorf("%d full invalidations after %d failed fetches", n, fault.Hits())
+	}
+	w.awaitChange(t, topic, 0)
+}
+
 func TestRun_ReturnsWhileTheBrokerHangs(t *testing.T) {
 	t.Parallel()
 	for _, from := range []kmsg.Key{kmsg.JoinGroup, kmsg.OffsetCommit, kmsg.Heartbeat} {

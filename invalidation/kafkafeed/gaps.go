@@ -30,8 +30,12 @@ func (s *session) closeGaps(ctx context.Context, ends kadm.ListedOffsets) error 
 		if !known || !s.assignment.owns(p) {
 			continue
 		}
-		next.set(p.topic, p.partition, kgo.EpochOffset{Epoch: end.LeaderEpoch, Offset: end.Offset})
-		batch.All("the group is new, or records are lost or unreadable: " + cause.Error())
+		at := kgo.EpochOffset{Epoch: end.LeaderEpoch, Offset: end.Offset}
+		if last, repeated := s.skipped[p]; !repeated || last != at { // otherwise it has no new records
+			batch.All("the group is new, or records are lost or unreadable: " + cause.Error())
+		}
+		s.skipped[p] = at
+		next.set(p.topic, p.partition, at)
 		delete(s.gaps, p)
 	}
 	s.client.SetOffsets(next)

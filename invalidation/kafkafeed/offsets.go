@@ -2,8 +2,6 @@ package kafkafeed
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -45,52 +43,8 @@ func commit(ctx context.Context, client *kgo.Client, all offsets) (failed error)
 	return failed
 }
 
-// listEnds returns the end offsets of partitions. After an error, it also returns those that are known. The method
-// of kadm would wait for every partition of a topic, also for one without a leader.
-func listEnds(ctx context.Context, client *kgo.Client, partitions []topicPartition) (ends kadm.ListedOffsets, failed error) {
-	byTopic := map[string][]kmsg.ListOffsetsRequestTopicPartition{}
-	for _, p := range partitions {
-		const latest, anyEpoch = -1, -1
-		byTopic[p.topic] = append(byTopic[p.topic], kmsg.ListOffsetsRequestTopicPartition{Partition: p.partition, Timestamp: latest, CurrentLeaderEpoch: anyEpoch})
-	}
-	request := kmsg.NewPtrListOffsetsRequest()
-	ends = kadm.ListedOffsets{}
-	for topic, partitions := range byTopic {
-		request.Topics = append(request.Topics, kmsg.ListOffsetsRequestTopic{Topic: topic, Partitions: partitions})
-		ends[topic] = map[int32]kadm.ListedOffset{}
-	}
-	ctx, cancel := context.WithTimeout(ctx, lagTimeout)
-	defer cancel()
-	for _, shard := range client.RequestSharded(ctx, request) {
-		if shard.Err != nil {
-			failed = shard.Err
-			continue
-		}
-		for _, topic := range shard.Resp.(*kmsg.ListOffsetsResponse).Topics {
-			for _, p := range topic.Partitions {
-				if err := kerr.ErrorForCode(p.ErrorCode); err != nil {
-					failed = partitionError(topic.Topic, p.Partition, err)
-				} else if ends[topic.Topic] != nil {
-					ends[topic.Topic][p.Partition] = kadm.ListedOffset{Topic: topic.Topic, Partition: p.Partition, Offset: p.Offset, LeaderEpoch: p.LeaderEpoch}
-				}
-			}
-		}
-	}
-	return ends, failed
-}
-
-func partitionError(topic string, partition int32, err error) error {
-	return fmt.Errorf("partition %d of %s: %w", partition, topic, err)
-}
-
 // lag returns the age of the oldest record that the group has not committed, whichever instance should read it.
-func (s *session) lag(ctx context.Context, ends kadm.ListedOffsets) (time.Duration, error) {
-	ctx, cancel := context.WithTimeout(ctx, lagTimeout)
-	defer cancel()
-	committed, err := s.admin.FetchOffsets(ctx, s.group)
-	if err != nil && !errors.Is(err, kerr.GroupIDNotFound) {
-		return 0, explain(err)
-	}
+func (s *source) lag(committed kadm.OffsetResponses, ends kadm.ListedOffsets) time.Duration {
 	return s.backlog.Observe(ends, func(sample kadm.ListedOffsets) bool {
 		processed := true
 		sample.Each(func(then kadm.ListedOffset) {
@@ -100,5 +54,5 @@ func (s *session) lag(ctx context.Context, ends kadm.ListedOffsets) (time.Durati
 			processed = processed && known && then.Offset <= at.At && at.At <= now.Offset
 		})
 		return processed
-	}), nil
+	})
 }

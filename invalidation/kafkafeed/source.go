@@ -33,7 +33,7 @@ type source struct {
 const (
 	pollTimeout    = time.Second
 	requestTimeout = 10 * time.Second // for a request to the brokers
-	lagTimeout     = 3 * time.Second  // for reading the offsets, which delays the next poll
+	lagTimeout     = 3 * time.Second  // for reading the offsets
 	closeTimeout   = 2 * time.Second  // for the last commit, and for leaving the group
 	maxRecords     = 5000             // per batch
 
@@ -77,7 +77,7 @@ func (s *source) session(ctx context.Context, to *feed.Sink) error {
 	defer abort()
 	context.AfterFunc(ctx, func() { time.AfterFunc(closeTimeout, abort) })
 
-	run := &session{source: s, to: to, life: life, group: to.Group(s.group), assignment: newAssignment(to), decoder: newDecoder(to.Tables(), s.formats)}
+	run := &session{source: s, to: to, life: life, group: to.Group(s.group), assignment: newAssignment(to), skipped: map[topicPartition]kgo.EpochOffset{}, decoder: newDecoder(to.Tables(), s.formats)}
 	client, err := kgo.NewClient(slices.Concat(s.options, run.assignment.options(), []kgo.Opt{
 		kgo.WithContext(life), kgo.ConsumerGroup(run.group), kgo.ConsumeTopics(s.topics...), kgo.DisableAutoCommit(),
 		kgo.ConsumeStartOffset(kgo.NewOffset().AtCommitted()), kgo.ConsumeResetOffset(kgo.NoResetOffset()), // polls then report gaps
@@ -89,8 +89,7 @@ func (s *source) session(ctx context.Context, to *feed.Sink) error {
 	defer client.Close()
 	defer end() // starts the timeout for Close
 	run.client = client
-	run.admin = kadm.NewClient(client)
-	run.followed = &topics{client: client, admin: run.admin, matcher: &run.decoder.matcher, assignment: run.assignment, configured: s.topics, names: slices.Clone(s.topics)}
+	run.followed = &topics{client: client, matcher: &run.decoder.matcher, assignment: run.assignment, configured: s.topics, names: slices.Clone(s.topics)}
 	return run.read(ctx)
 }
 

@@ -1,7 +1,6 @@
 package kafkafeed
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -20,7 +19,6 @@ import (
 // ones can appear at any time.
 type topics struct {
 	client     *kgo.Client
-	admin      *kadm.Client
 	matcher    *matcher
 	assignment *assignment
 
@@ -29,45 +27,28 @@ type topics struct {
 	existing, missing []string // of names
 	unread            []string // likely topics of partitions that Config.TableOf does not map
 	discovered        time.Time
-
-	led        []topicPartition // the partitions that have a leader
-	leaderless error            // names one of the others
 }
 
 // discoverEvery is how often all topics of the cluster are listed if Config.TableOf is not set.
 const discoverEvery = time.Minute
 
-// check verifies that the brokers are reachable, which polling does not report, and updates the topics. It is a
-// setup error if all are missing.
-func (t *topics) check(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
-	if err := t.client.Ping(ctx); err != nil {
-		return explain(err)
-	}
-	if err := t.discover(ctx); err != nil {
-		return explain(err)
-	}
-	details, err := t.admin.ListTopics(ctx, t.names...)
-	if err != nil {
-		return explain(err)
-	}
+// needsDiscovery reports whether the next survey should list all topics of the cluster.
+func (t *topics) needsDiscovery() bool {
+	age := time.Since(t.discovered)
+	return age >= discoverEvery || t.matcher.tableOf != nil && age >= metadataMaxAge
+}
+
+// update records which topics exist. It is a setup error if all are missing.
+func (t *topics) update(details kadm.TopicDetails) error {
 	t.existing = nil
 	t.missing = nil
-	t.led = nil
-	t.leaderless = nil
 	var partitions []topicPartition
 	for _, topic := range details.Sorted() {
 		switch {
 		case topic.Err == nil:
 			t.existing = append(t.existing, topic.Topic)
-			for number, details := range topic.Partitions {
-				partitions = append(partitions, topicPartition{topic.Topic, number})
-				if details.Leader < 0 {
-					t.leaderless = partitionError(topic.Topic, number, kerr.LeaderNotAvailable)
-				} else {
-					t.led = append(t.led, topicPartition{topic.Topic, number})
-				}
+			for partition := range topic.Partitions {
+				partitions = append(partitions, topicPartition{topic.Topic, partition})
 			}
 		case !errors.Is(topic.Err, kerr.UnknownTopicOrPartition):
 			return explain(topic.Err)
@@ -83,15 +64,8 @@ func (t *topics) check(ctx context.Context) error {
 	return nil
 }
 
-// discover starts to read the topics of new partitions.
-func (t *topics) discover(ctx context.Context) error {
-	if age := time.Since(t.discovered); age < metadataMaxAge || t.matcher.tableOf == nil && age < discoverEvery {
-		return nil
-	}
-	all, err := t.admin.ListTopics(ctx)
-	if err != nil {
-		return err
-	}
+// discover starts to read the topics of new partitions, and reports whether there were any.
+func (t *topics) discover(all kadm.TopicDetails) (added bool) {
 	t.discovered = time.Now()
 	t.unread = nil
 	for _, topic := range all.Names() {
@@ -102,11 +76,12 @@ func (t *topics) discover(ctx context.Context) error {
 		if mapped := t.matcher.mapped(id); mapped != id && len(t.matcher.exact(mapped)) > 0 {
 			t.names = append(t.names, topic)
 			t.client.AddConsumeTopics(topic)
+			added = true
 		} else if mapped == id && len(t.matcher.exact(id)) == 0 && len(t.matcher.likelyParents(id)) > 0 {
 			t.unread = append(t.unread, topic)
 		}
 	}
-	return nil
+	return added
 }
 
 func prefixOf(topic string) string { return topic[:strings.LastIndex(topic, ".")+1] }

@@ -5,6 +5,7 @@ import (
 	"iter"
 	"net/http"
 	"slices"
+	"strings"
 	"sync/atomic"
 
 	"github.com/go-nearside/nearside/internal/hook"
@@ -20,7 +21,8 @@ type receipt struct {
 }
 
 type charge struct {
-	limit ratelimit.Limit
+	limit         ratelimit.Limit
+	shadowRefused bool
 	// cost is set to 0 by the middleware that counts it as its own. If a handler dispatches several requests with one
 	// context, as a batch endpoint does, only the first is therefore covered.
 	cost atomic.Int64
@@ -33,32 +35,56 @@ func (h *handler) charge(ctx context.Context, client string, cost int64, limits 
 	outer, _ := ctx.Value(receiptKey{}).(*receipt)
 	paid := &receipt{outer: outer, limiter: h.limiter, client: client, charges: make([]charge, len(limits))}
 	var due []ratelimit.Request // one for each cost
+	var shadowRefused []ratelimit.Limit
 	for i, limit := range limits {
 		if outer.redefines(h.limiter, client, limit) {
 			limit.Name = "" // the two would otherwise charge one counter
 		}
-		covered := outer.take(h.limiter, client, limit)
+		covered, refused := outer.take(h.limiter, client, limit)
 		paid.charges[i].limit = limit
 		paid.charges[i].cost.Store(max(cost, covered))
-		if covered >= cost {
-			continue
+		if refused {
+			shadowRefused = append(shadowRefused, limit)
+		} else if covered < cost {
+			due = withLimit(due, client, cost-covered, limit)
 		}
-		at := slices.IndexFunc(due, func(r ratelimit.Request) bool { return r.Cost == cost-covered })
-		if at < 0 {
-			at = len(due)
-			due = append(due, ratelimit.Request{ID: client, Cost: cost - covered})
-		}
-		due[at].Limits = append(due[at].Limits, limit)
 	}
 
-	decision := ratelimit.Result{Allowed: true}
-	var err error
-	if len(due) == 1 {
-		decision, err = h.limiter.AllowN(ctx, client, due[0].Cost, due[0].Limits...)
-	} else if len(due) > 1 {
-		decision, err = h.limiter.AllowAll(ctx, due...)
+	decision, err := h.allow(ctx, due)
+	partly := slices.ContainsFunc(due, func(r ratelimit.Request) bool { return r.Cost < cost })
+	if err == nil && !decision.Allowed && partly { // a retry has to pay the whole cost, so that determines its time
+		var all []ratelimit.Limit
+		for _, r := range due {
+			all = append(all, r.Limits...)
+		}
+		decision, err = h.limiter.AllowN(ctx, client, cost, all...)
+	}
+	decision.ShadowRefused = append(decision.ShadowRefused, shadowRefused...)
+	for i := range paid.charges {
+		c := &paid.charges[i]
+		c.shadowRefused = slices.ContainsFunc(decision.ShadowRefused, func(l ratelimit.Limit) bool { return hook.Of(h.limiter).SameCounter(l, c.limit) })
 	}
 	return decision, paid, err
+}
+
+// withLimit adds a limit to the request that has a cost.
+func withLimit(due []ratelimit.Request, client string, cost int64, limit ratelimit.Limit) []ratelimit.Request {
+	i := slices.IndexFunc(due, func(r ratelimit.Request) bool { return r.Cost == cost })
+	if i < 0 {
+		return append(due, ratelimit.Request{ID: client, Cost: cost, Limits: []ratelimit.Limit{limit}})
+	}
+	due[i].Limits = append(due[i].Limits, limit)
+	return due
+}
+
+func (h *handler) allow(ctx context.Context, due []ratelimit.Request) (ratelimit.Result, error) {
+	switch len(due) {
+	case 0:
+		return ratelimit.Result{Allowed: true}, nil
+	case 1:
+		return h.limiter.AllowN(ctx, due[0].ID, due[0].Cost, due[0].Limits...)
+	}
+	return h.limiter.AllowAll(ctx, due...)
 }
 
 // chargesOf returns the charges of a client in the counters of a limiter, starting with the latest.
@@ -78,13 +104,13 @@ func (r *receipt) chargesOf(limiter *ratelimit.Limiter, client string) iter.Seq[
 }
 
 // take returns the cost that has been charged to the counter of a limit, and removes it from its receipt.
-func (r *receipt) take(limiter *ratelimit.Limiter, client string, limit ratelimit.Limit) int64 {
+func (r *receipt) take(limiter *ratelimit.Limiter, client string, limit ratelimit.Limit) (cost int64, shadowRefused bool) {
 	for c := range r.chargesOf(limiter, client) {
 		if hook.Of(limiter).SameCounter(c.limit, limit) {
-			return c.cost.Swap(0)
+			return c.cost.Swap(0), c.shadowRefused
 		}
 	}
-	return 0
+	return 0, false
 }
 
 // redefines reports whether a limit has the name of one that has been charged, but other numbers.
@@ -103,11 +129,21 @@ func (r *receipt) serve(next http.Handler, w http.ResponseWriter, request *http.
 	defer func() {
 		// Outer middleware reads the route from the original request, and the server removes the files of its form.
 		if inner.Pattern != request.Pattern {
-			request.Pattern = inner.Pattern
+			copyRoute(request, inner)
 		}
 		if inner.MultipartForm != request.MultipartForm {
 			request.MultipartForm = inner.MultipartForm
 		}
 	}()
 	next.ServeHTTP(w, inner)
+}
+
+func copyRoute(to, from *http.Request) {
+	to.Pattern = from.Pattern
+	for segment := range strings.SplitSeq(from.Pattern, "/") {
+		if strings.HasPrefix(segment, "{") {
+			name := strings.Trim(segment, "{}.")
+			to.SetPathValue(name, from.PathValue(name))
+		}
+	}
 }

@@ -5,8 +5,10 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -101,6 +103,40 @@ func TestNested_ChargesEachCounterOnce(t *testing.T) {
 	}
 }
 
+func TestNested_RetryAfterCoversTheWholeCost(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l, cheap, costly := limiterFor(t, nil, "api", ratelimit.Policy{}), limits(ratelimit.PerMinute(10)), limits(ratelimit.PerMinute(10))
+		cost := int64(4)
+		costly.Cost = func(*http.Request) int64 { return cost }
+		h := wrap(t, l, cheap, wrap(t, l, costly, empty))
+		send(h)
+		send(h)
+		wait, err := strconv.Atoi(send(h).Header().Get("Retry-After"))
+		time.Sleep(time.Duration(wait) * time.Second)
+		if code := send(h).Code; err != nil || code != http.StatusOK {
+			t.Errorf("status %d after %d s: %v", code, wait, err)
+		}
+		time.Sleep(time.Minute)
+		cost = 11
+		if w := send(h); w.Code != http.StatusTooManyRequests || w.Header().Get("Retry-After") != "" {
+			t.Errorf("a cost that never fits: status %d with %v", w.Code, w.Header())
+		}
+	})
+}
+
+func TestNested_ReportsASharedShadowLimit(t *testing.T) {
+	l, silent := limiterFor(t, nil, "api", ratelimit.Policy{}), limits(ratelimit.PerHour(3).Shadow())
+	reporting, reported := silent, 0
+	reporting.ShadowRefused = func(*http.Request, ratelimit.Result) { reported++ }
+	h := wrap(t, l, silent, wrap(t, l, reporting, empty))
+	for range 10 {
+		send(h)
+	}
+	if reported != 7 {
+		t.Errorf("%d requests were reported, want 7", reported)
+	}
+}
+
 func TestNested_RouteStillFailsClosed(t *testing.T) {
 	server, o := redistest.Start(t), limits(ratelimit.PerHour(10))
 	rdb := server.Client(t)
@@ -135,7 +171,7 @@ func TestMiddleware_KeepsTheRouteAndFormOfTheRequest(t *testing.T) {
 	r := httptest.NewRequest(http.MethodPost, "/files/a", strings.NewReader("--b\r\nContent-Disposition: form-data; name=file\r\n\r\ntext\r\n--b--\r\n"))
 	r.Header.Set("Content-Type", "multipart/form-data; boundary=b")
 	wrap(t, limiterFor(t, nil, "api", ratelimit.Policy{}), limits(ratelimit.PerHour(10)), mux).ServeHTTP(httptest.NewRecorder(), r)
-	if r.Pattern != "POST /files/{name}" || r.MultipartForm == nil {
+	if r.Pattern != "POST /files/{name}" || r.PathValue("name") != "a" || r.MultipartForm == nil {
 		t.Errorf("pattern %q, form %v", r.Pattern, r.MultipartForm)
 	}
 }
