@@ -93,7 +93,7 @@ func (id *identity) usage(l Limit, b bucket, now time.Time) *usage {
 		}
 	}
 	if u == nil {
-		u = &usage{group: group, version: b}
+		u = &usage{group: group, limit: l, version: b}
 		id.usages = append(id.usages, u)
 	}
 	if u.version != b {

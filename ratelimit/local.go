@@ -127,8 +127,10 @@ func (m *localLimits) settle(c *call, difference int64, now time.Time) {
 	if id == nil {
 		return
 	}
-	for i, l := range c.limits {
-		u := id.usage(l, c.buckets[i], now)
+	for i, charged := range c.limits {
+		u := id.find(id.usage(charged, c.buckets[i], now).group)
+		l := u.limit // its numbers may have changed since
+		u.advance(l, now)
 		cost := float64(difference)
 		if c.result.Source == SourceLocal {
 			cost /= m.shareOf(c, u, l)
@@ -140,7 +142,6 @@ func (m *localLimits) settle(c *call, difference int64, now time.Time) {
 		} else {
 			u.charge(l, min(cost, max(0, 10*float64(l.capacity())-u.used)), now)
 		}
-		id.keep(u)
 	}
 }
 

@@ -173,6 +173,16 @@ func TestNewLocal_ChangingLimitKeepsItsUsage(t *testing.T) {
 	}
 }
 
+func TestNewLocal_SettlesAfterAnUpgrade(t *testing.T) {
+	l, small, large := newLocal(t, ratelimit.Options{}), ratelimit.PerHour(5).Fixed().Named("plan"), ratelimit.PerHour(20).Fixed().Named("plan")
+	reserved := allow(t, l, "id", 2, small)
+	allow(t, l, "id", 10, large)
+	err := l.Settle(t.Context(), reserved, 4)
+	if r := allow(t, l, "id", 1, large); err != nil || r.Remaining != 5 {
+		t.Errorf("%d remain, want 5; %v", r.Remaining, err)
+	}
+}
+
 func TestNew_RefusesUnprintableNames(t *testing.T) {
 	for _, name := range []string{"", "api\n", "\x1b[2J", "\xff"} {
 		if _, err := ratelimit.NewLocal(name, ratelimit.Options{}); !errors.As(err, new(*ratelimit.ConfigError)) {

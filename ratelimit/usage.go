@@ -9,7 +9,8 @@ import (
 // usage is this process's estimate of how much of a limit all processes have used.
 type usage struct {
 	group   bucket // see bucket.group
-	version bucket // the numbers that the limit had in the last call
+	limit   Limit  // as of the last charge
+	version bucket // its numbers
 
 	used float64
 	at   time.Time // when used was computed for a bucket, or when a fixed window began
@@ -34,6 +35,7 @@ type logged struct {
 // as returns a copy for other numbers of the limit. As in Redis, at most their capacity carries over.
 func (u *usage) as(l Limit, version bucket) *usage {
 	other := *u
+	other.limit = l
 	other.version = version
 	other.log = nil
 	if l.StrictWindow {
