@@ -22,6 +22,11 @@ type identity struct {
 
 	load   float64   // the largest fraction of a limit that it has used since it was idle
 	idleAt time.Time // when all its limits are restored
+
+	single struct { // saves an identity with one limit two allocations
+		list  [1]*usage
+		usage usage
+	}
 }
 
 // get returns an identity, which it adds if necessary.
@@ -30,16 +35,19 @@ func (t *identities) get(key string, now time.Time) *identity {
 	if id != nil {
 		return id
 	}
-	if len(t.byKey) >= t.capacity {
-		t.evict(now)
+	if len(t.byKey) < t.capacity {
+		id = new(identity)
+	} else { // with many more identities, this happens in most calls
+		id = t.evict(now)
+		*id = identity{}
 	}
-	id = new(identity)
+	id.usages = id.single.list[:0]
 	t.byKey[key] = id
 	return id
 }
 
-// evict removes the least loaded identity of a random sample, so that many light users do not displace one at its limit.
-func (t *identities) evict(now time.Time) {
+// evict removes and returns the least loaded identity of a random sample, so that many light users do not displace one at its limit.
+func (t *identities) evict(now time.Time) *identity {
 	const sample = 8
 	var victim string
 	var lowest float64
@@ -54,7 +62,9 @@ func (t *identities) evict(now time.Time) {
 			break
 		}
 	}
+	id := t.byKey[victim]
 	delete(t.byKey, victim)
+	return id
 }
 
 func (id *identity) loadAt(now time.Time) float64 {
@@ -93,7 +103,11 @@ func (id *identity) usage(l Limit, b bucket, now time.Time) *usage {
 		}
 	}
 	if u == nil {
-		u = &usage{group: group, limit: l, version: b}
+		u = &id.single.usage
+		if len(id.usages) > 0 {
+			u = new(usage)
+		}
+		*u = usage{group: group, limit: l, version: b}
 		id.usages = append(id.usages, u)
 	}
 	if u.version != b {
