@@ -37,7 +37,7 @@ type session struct {
 	surveyed  bool                               // a survey has listed the topics
 	surveyErr error
 	groupLag  time.Duration
-	measured  time.Time     // when groupLag was
+	measured  time.Time     // the time of groupLag
 	recordLag time.Duration // the age of the oldest change in the latest poll
 }
 

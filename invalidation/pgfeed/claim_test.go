@@ -136,7 +136,8 @@ func TestSlot_IsRecognizedByItsPublicationOrCheckpoint(t *testing.T) {
 	_, _, stop := w.withFeed(t)
 	stop()
 	w.namespace += "-emptied"
-	_, _, stop = w.withFeed(t)
+	_, f, stop := w.withFeed(t)
+	feedtest.Eventually(t, "the feed has stored a checkpoint", func() bool { return f.Stats().CaughtUp })
 	stop()
 	w.postgres.SQL(t, "DROP PUBLICATION shop")
 	w.withFeed(t)

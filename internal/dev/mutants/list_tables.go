@@ -234,7 +234,7 @@ var tablesMutants = []mutant{
 	},
 	{
 		name:  "tables: a rule is skipped although its key has changed",
-		edits: []edit{{"invalidation/feed/options.go", " && !slices.ContainsFunc(read, mayDiffer)", ""}},
+		edits: []edit{{"invalidation/feed/options.go", "slices.ContainsFunc(read, mayDiffer)", "slices.ContainsFunc(read[:0], mayDiffer)"}},
 		test:  "TestUpdate_ConcernsOnlyRulesWhoseColumnsMayHaveChanged", in: "./invalidation/feed",
 	},
 	{

@@ -136,6 +136,9 @@ func randomHooks(r *rand.Rand, policy cache.Policy) (hooks cache.Hooks[int, item
 	if use("NotFound") {
 		hooks.NotFound = func(err error) bool { return err == errNoItem }
 	}
+	if use("NotFoundError") {
+		hooks.NotFoundError = errNoItem
+	}
 	if use("BackgroundContext") {
 		hooks.BackgroundContext = func(ctx context.Context, _ int) context.Context { return ctx }
 	}
@@ -190,7 +193,7 @@ func runCalls(t *testing.T, seed uint64, local bool) (log []string) {
 	policy := randomPolicy(r)
 	hooks, names := randomHooks(r, policy)
 	db := &itemTable{rows: map[int]item{}, missing: cache.ErrNotFound}
-	if hooks.NotFound != nil {
+	if hooks.NotFound != nil || hooks.NotFoundError != nil {
 		db.missing = errNoItem
 	}
 	var loader cache.Loader[int, item]

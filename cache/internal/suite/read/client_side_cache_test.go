@@ -12,14 +12,22 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-// The client-side cache of go-redis is eventually consistent. It skips the library's commands only because they are not retried.
+// The client-side cache of go-redis is eventually consistent. The library's own connections bypass it. Through a wrapper, it skips the
+// library's commands only because they are not retried.
 func TestClientSideCache_DoesNotDelayALogout(t *testing.T) {
+	t.Run("a client", func(t *testing.T) { checkLogout(t, func(rdb *redis.Client) redis.UniversalClient { return rdb }) })
+	t.Run("a wrapper", func(t *testing.T) {
+		checkLogout(t, func(rdb *redis.Client) redis.UniversalClient { return struct{ redis.UniversalClient }{rdb} })
+	})
+}
+
+func checkLogout(t *testing.T, wrap func(*redis.Client) redis.UniversalClient) {
 	server := redistest.Start(t)
 	open := func() (*cache.Cache[string, string], *redis.Client) {
 		rdb := server.Client(t, func(o *redis.Options) {
 			o.ClientSideCacheConfig = &redis.ClientSideCacheConfig{DrainInterval: time.Hour}
 		})
-		client := Open(t, rdb, cache.Config{Namespace: "test", ReadBudget: Patience, WriteBudget: Patience})
+		client := Open(t, wrap(rdb), cache.Config{Namespace: "test", ReadBudget: Patience, WriteBudget: Patience})
 		policy := cache.Authoritative(time.Hour)
 		policy.LocalTTL = cache.Off
 		return MustNew[string, string](t, client, "sessions", nil, policy), rdb
