@@ -10,10 +10,11 @@ import (
 	"github.com/go-nearside/nearside/cache"
 	. "github.com/go-nearside/nearside/cache/internal/suite"
 	"github.com/go-nearside/nearside/internal/dev/redistest"
+	"github.com/go-nearside/nearside/internal/transport"
 )
 
-// The client-side cache of go-redis is eventually consistent. The library's own connections bypass it. Through a wrapper, it skips the
-// library's commands only because they are not retried.
+// The client-side cache of go-redis is eventually consistent. The library's own connections and its pipelines bypass it. A
+// single command through a wrapper does so only because it is not retried.
 func TestClientSideCache_DoesNotDelayALogout(t *testing.T) {
 	t.Run("a client", func(t *testing.T) { checkLogout(t, func(rdb *redis.Client) redis.UniversalClient { return rdb }) })
 	t.Run("a wrapper", func(t *testing.T) {
@@ -46,6 +47,9 @@ func checkLogout(t *testing.T, wrap func(*redis.Client) redis.UniversalClient) {
 			t.Fatalf("after the logout: %q, %v", got, err)
 		}
 	}
+	calls := transport.New(wrap(rdb), Patience)
+	defer calls.Close(Patience)
+	MustDo(t, calls.Do(t.Context(), transport.NewCommand(t.Context(), "get", "single")))
 	if s := rdb.CSCStats(); s.Hits+s.Misses != 0 {
 		t.Errorf("the library has used the cache of go-redis: %+v", s)
 	}
