@@ -126,13 +126,31 @@ func TestKeys_NoSpellingStaysStale(t *testing.T) {
 
 func TestIgnore_CountsTheInputsOfGeneratedColumns(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	w.postgres.SQL(t, `
-		CREATE TABLE posts (id BIGINT PRIMARY KEY, views INT NOT NULL, likes INT NOT NULL, seen INT NOT NULL,
-			score INT GENERATED ALWAYS AS (views + likes) STORED, fresh BOOL GENERATED ALWAYS AS (seen = 0) STORED);
-		CREATE UNIQUE INDEX posts_identity ON posts (id, views, likes, seen);
-		ALTER TABLE posts REPLICA IDENTITY USING INDEX posts_identity;
-		INSERT INTO posts VALUES (1, 0, 0, 0)`)
+	t.Run("a table", func(t *testing.T) {
+		w := newWorld(t)
+		w.postgres.SQL(t, postsTable("posts", "views + likes", ""))
+		checkGeneratedScore(t, w)
+	})
+	t.Run("a partition", func(t *testing.T) {
+		w, ofParent := newWorld(t), "views + likes"
+		if w.postgres.SQL(t, "SELECT current_setting('server_version_num')::int >= 160000") == "t" {
+			ofParent = "views" // earlier versions require the same expression
+		}
+		w.postgres.SQL(t, postsTable("posts", ofParent, "PARTITION BY LIST (id)")+postsTable("part", "views + likes", "")+"ALTER TABLE posts ATTACH PARTITION part DEFAULT")
+		checkGeneratedScore(t, w)
+	})
+}
+
+func postsTable(name, score, options string) string {
+	return fmt.Sprintf(`
+		CREATE TABLE %s (id BIGINT PRIMARY KEY, views INT NOT NULL, likes INT NOT NULL, seen INT NOT NULL,
+			score INT GENERATED ALWAYS AS (%s) STORED, fresh BOOL GENERATED ALWAYS AS (seen = 0) STORED) %s;
+		CREATE UNIQUE INDEX %[1]s_identity ON %[1]s (id, views, likes, seen);
+		ALTER TABLE %[1]s REPLICA IDENTITY USING INDEX %[1]s_identity;`, name, score, options)
+}
+
+func checkGeneratedScore(t *testing.T, w *world) {
+	w.postgres.SQL(t, "INSERT INTO posts VALUES (1, 0, 0, 0)")
 	p := w.process(t)
 	set := p.newSet(t)
 	var queries atomic.Int64

@@ -84,12 +84,14 @@ CROSS JOIN LATERAL (
 			'Type', CASE y.output WHEN 'int2out' THEN 'smallint' WHEN 'int4out' THEN 'integer' WHEN 'int8out' THEN 'bigint'
 				WHEN 'uuid_out' THEN 'uuid' ELSE format_type(u.atttypid, u.atttypmod) END,
 			'Inexact', y.output IN ('uuid_out', 'bpcharout', 'inet_out', 'cidr_out', 'macaddr_out', 'macaddr8_out') OR y.citext OR u.attcollation IN (SELECT oid FROM pg_collation WHERE NOT collisdeterministic),
-			-- Before version 15, the dependencies of an expression are recorded for its column.
+			-- Each partition can have its own expression. Before version 15, its dependencies are recorded for the column.
 			'Inputs', CASE WHEN u.attgenerated <> '' THEN ARRAY(
-				SELECT (SELECT attname FROM pg_attribute WHERE attrelid = c.oid AND attnum = refobjsubid) FROM pg_depend
-				WHERE refclassid = 'pg_class'::regclass AND refobjid = c.oid AND refobjsubid > 0 AND (classid, objid, objsubid) IN (
-					('pg_class'::regclass, c.oid, u.attnum::int),
-					('pg_attrdef'::regclass, (SELECT oid FROM pg_attrdef WHERE adrelid = c.oid AND adnum = u.attnum), 0))) END,
+				SELECT DISTINCT (SELECT attname FROM pg_attribute WHERE attrelid = f.oid AND attnum = input.refobjsubid) FROM family f,
+					LATERAL (SELECT attnum FROM pg_attribute WHERE attrelid = f.oid AND attname = u.attname OFFSET 0) own,
+					LATERAL (SELECT refobjsubid FROM pg_depend WHERE refclassid = 'pg_class'::regclass AND refobjid = f.oid AND refobjsubid > 0
+						AND (classid, objid, objsubid) IN (('pg_class'::regclass, f.oid, own.attnum::int),
+							('pg_attrdef'::regclass, (SELECT oid FROM pg_attrdef WHERE adrelid = f.oid AND adnum = own.attnum), 0)) OFFSET 0) input
+				WHERE f.name = c.asked) END,
 			'Key', y.category IN ('S', 'E') OR y.output IN ('int2out', 'int4out', 'int8out', 'uuid_out')
 				OR format_type(u.atttypid, u.atttypmod) LIKE 'numeric(%,0)') ORDER BY u.attnum) FILTER (WHERE NOT u.attisdropped) AS columns,
 		string_agg(concat_ws(' ', u.attname, u.atttypid, u.attisdropped, y.labels, y.fields,
