@@ -110,7 +110,7 @@ func (a *application) limitsWork() bool {
 	defer limiter.Close()
 	request := ratelimit.Request{ID: "id", Limits: []ratelimit.Limit{ratelimit.PerHour(2).Strict()}}
 	r, err := limiter.AllowMany(a.t.Context(), []ratelimit.Request{request, request, request})
-	return err == nil && r[1].Allowed && !r[2].Allowed
+	return err == nil && r[2].Err == nil && r[1].Allowed && !r[2].Allowed
 }
 
 func TestProfiles_DoctorMatchesBehavior(t *testing.T) {

@@ -44,7 +44,7 @@ func caseNamesAndKeys(t *testing.T) {
 	loads := map[string]int{} // by value
 	gate := make(chan struct{})
 	for namespace, names := range map[string][]string{
-		base:                          {"a", "a:b", "a%3Ab", "a:", "{a}", "a\x00\xff"},
+		base:                          {"a", "a:b", "a%3Ab", "a:", "{a}", "a é"},
 		base + ":":                    {"a"},
 		base + ":c:a":                 {"b"},
 		base + "%3Ac%3Aa":             {"b"},
