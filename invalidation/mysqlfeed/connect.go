@@ -119,9 +119,6 @@ func (c *connector) connectLog(ctx context.Context) (*client.Conn, error) {
 			return nil, err
 		}
 		context.AfterFunc(ctx, func() { conn.Close() })
-		if secure == nil {
-			return &authSwitchConn{Conn: conn, config: config}, nil
-		}
 		return conn, nil
 	}
 	for {
@@ -129,6 +126,9 @@ func (c *connector) connectLog(ctx context.Context) (*client.Conn, error) {
 			conn.ReadTimeout = timeout
 			conn.WriteTimeout = timeout
 			conn.SetTLSConfig(secure)
+			if config.AllowCleartextPasswords {
+				conn.AllowCleartextPasswords()
+			}
 			return nil
 		})
 		if err == nil || secure == nil || !config.AllowFallbackToPlaintext || !strings.Contains(err.Error(), "does not support TLS") {

@@ -69,7 +69,8 @@ func explain(err error) error {
 	case databaseDenied:
 		return setupError("%w: check the database of Config.DSN, and GRANT SELECT on its tables to the user", err)
 	}
-	if errors.Is(err, mysql.ErrNoTLS) || errors.Is(err, mysql.ErrCleartextPassword) {
+	needsOption := errors.Is(err, mysql.ErrCleartextPassword) || errors.Is(err, mysql.ErrNativePassword) || errors.Is(err, protocol.ErrClearPasswordNotSecure)
+	if needsOption || errors.Is(err, mysql.ErrNoTLS) {
 		return setupError("%w: check Config.DSN", err)
 	}
 	return err

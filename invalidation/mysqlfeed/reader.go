@@ -111,7 +111,7 @@ func (r *reader) parse(data []byte) (event replication.Event, err error) {
 	}()
 	parsed, err := r.parser.Parse(data)
 	if e, ok := errors.AsType[*replication.EventError](err); ok {
-		return nil, errors.New(e.Err) // without the data of the rows
+		return nil, e.Unwrap() // the EventError holds the data of the rows
 	} else if err != nil {
 		return nil, err
 	}

@@ -87,7 +87,9 @@ func TestSetup_ErrorsGiveWorkingRemedies_Long(t *testing.T) {
 	p.refuses(t, "", `"products"`, "not a table name")
 	p.refuses(t, "root@tcp("+w.Addr+")/", "products", "has no database")
 	p.refuses(t, "root@cloudsql(x)/shop", "products", "DialFunc")
-	if !mysqltest.MariaDB() {
+	if mysqltest.MariaDB() { // the user has that plugin
+		p.refuses(t, app+"?tls=preferred&allowNativePasswords=false", "products", "native password")
+	} else {
 		w.SQL(t, "SET GLOBAL gtid_mode = ON_PERMISSIVE")
 		p.refuses(t, "", "products", "replication-mode-change-online-enable-gtids.html")
 		w.SQL(t, "SET GLOBAL gtid_mode = ON")

@@ -88,7 +88,7 @@ func (c *converter) text(ctx context.Context, f *rowFormat, column int, value an
 	switch v := value.(type) {
 	case nil:
 		return nil, nil
-	case *replication.JsonDiff:
+	case replication.JsonDiffs:
 		return nil, errPartialRow
 	case []byte:
 		text = string(v)

@@ -22,40 +22,34 @@ func askForPlugin(conn net.Conn, plugin string) string {
 	}
 	const capabilities, moreCapabilities = "\x00\x82", "\x08\x00" // protocol 4.1 and secure connections; plugins
 	send(0, "\x0a8.0.0\x00\x01\x00\x00\x0012345678\x00"+capabilities+"\x2d\x02\x00"+moreCapabilities+"\x15"+strings.Repeat("\x00", 10)+"123456789012\x00caching_sha2_password\x00")
-	if _, err := readPacket(conn); err != nil {
+	buffer := make([]byte, 1024) // a pipe delivers each packet in one read
+	if _, err := conn.Read(buffer); err != nil {
 		return ""
 	}
 	send(2, "\xfe"+plugin+"\x0012345678901234567890\x00")
-	answer, err := readPacket(conn)
+	n, err := conn.Read(buffer)
 	if err != nil {
 		return ""
 	}
 	send(4, "\x00\x00\x00\x02\x00\x00\x00")
-	return string(answer[packetHeaderSize:])
+	return string(buffer[4:n])
 }
 
-func TestConnectLog_UsesOnlyThePluginsOfTheDSN(t *testing.T) {
-	for _, c := range []struct{ parameters, plugin, refusal string }{
-		{"", "mysql_clear_password", "allowCleartextPasswords"},
-		{"?allowCleartextPasswords=true", "mysql_clear_password", ""},
-		{"?allowNativePasswords=false", "mysql_native_password", "native password"},
-		{"", "mysql_native_password", ""},
-	} {
-		config, err := parseDSN("app:secret@tcp(127.0.0.1:1)/shop" + c.parameters)
+func TestConnectLog_SendsCleartextOnlyIfAllowed(t *testing.T) {
+	for parameters, want := range map[string]string{"": "", "?allowCleartextPasswords=true": "secret\x00"} {
+		config, err := parseDSN("app:secret@tcp(127.0.0.1:1)/shop" + parameters)
 		if err != nil {
 			t.Fatal(err)
 		}
 		client, server := net.Pipe()
 		config.DialFunc = func(context.Context, string, string) (net.Conn, error) { return client, nil }
 		answers := make(chan string, 1)
-		go func() { answers <- askForPlugin(server, c.plugin) }()
+		go func() { answers <- askForPlugin(server, "mysql_clear_password") }()
 		_, err = (&connector{config: config}).connectLog(t.Context())
 		client.Close()
-		answer := <-answers
-		allowed := err == nil && answer != ""
-		refused := err != nil && answer == "" && strings.Contains(err.Error(), c.refusal)
-		if c.refusal == "" && !allowed || c.refusal != "" && !refused {
-			t.Errorf("%+v: sent %q, error %v", c, answer, err)
+		refused := errors.Is(explain(err), feed.ErrSetup)
+		if answer := <-answers; answer != want || refused != (want == "") {
+			t.Errorf("%q: sent %q, error %v", parameters, answer, err)
 		}
 	}
 }
