@@ -129,14 +129,36 @@ func addLimitHeaders(header http.Header, decision ratelimit.Result, names []stri
 		policies = append(policies, policy)
 		states = append(states, state)
 	}
-	for field, list := range map[string]httpsfv.List{policyField: policies, "RateLimit": states} {
-		if text, err := httpsfv.Marshal(list); err == nil {
-			header.Add(field, text)
-		}
+	addList(header, policyField, policies)
+	addList(header, stateField, states)
+}
+
+func addList(header http.Header, field string, list httpsfv.List) {
+	if text, err := httpsfv.Marshal(list); err == nil && len(list) > 0 {
+		header.Add(field, text)
 	}
 }
 
-const policyField = "RateLimit-Policy"
+// removePolicy removes a policy from the RateLimit headers.
+func removePolicy(header http.Header, name string) {
+	for _, field := range []string{policyField, stateField} {
+		list, err := httpsfv.UnmarshalList(header.Values(field))
+		if err != nil {
+			continue
+		}
+		list = slices.DeleteFunc(list, func(member httpsfv.Member) bool {
+			item, ok := member.(httpsfv.Item)
+			return ok && item.Value == name
+		})
+		header.Del(field)
+		addList(header, field, list)
+	}
+}
+
+const (
+	policyField = "RateLimit-Policy"
+	stateField  = "RateLimit"
+)
 
 // maxInteger is the largest integer in a structured field (RFC 9651).
 const maxInteger = 999_999_999_999_999

@@ -23,6 +23,7 @@ type receipt struct {
 type charge struct {
 	limit         ratelimit.Limit
 	shadowRefused bool
+	policy        string // its name in the headers, if this middleware has written it
 	// cost is set to 0 by the middleware that counts it as its own. If a handler dispatches several requests with one
 	// context, as a batch endpoint does, only the first is therefore covered.
 	cost atomic.Int64
@@ -121,6 +122,29 @@ func (r *receipt) redefines(limiter *ratelimit.Limiter, client string, limit rat
 		}
 	}
 	return false
+}
+
+// report writes the headers for a decision, and returns the names of its limits there. A counter that has been charged again
+// replaces the entry of the outer middleware, which is out of date.
+func (r *receipt) report(header http.Header, decision ratelimit.Result) (names []string) {
+	sameCounter := hook.Of(r.limiter).SameCounter
+	for _, s := range decision.Limits {
+		for c := range r.outer.chargesOf(r.limiter, r.client) {
+			if c.policy != "" && sameCounter(c.limit, s.Limit) {
+				removePolicy(header, c.policy)
+				break
+			}
+		}
+	}
+	names = writeHeaders(header, decision)
+	for i := range r.charges {
+		c := &r.charges[i]
+		listed := slices.IndexFunc(decision.Limits, func(s ratelimit.State) bool { return sameCounter(c.limit, s.Limit) })
+		if listed >= 0 {
+			c.policy = names[listed]
+		}
+	}
+	return names
 }
 
 // serve calls a handler with the receipt in the context.

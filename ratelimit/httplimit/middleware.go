@@ -152,7 +152,7 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	decision, paid, err := h.charge(r.Context(), o.client(r), cost, limits)
 	var names []string
 	if err == nil {
-		names = writeHeaders(w.Header(), decision)
+		names = paid.report(w.Header(), decision)
 	}
 	switch {
 	case errors.Is(err, ratelimit.ErrNeverFits) && o.Refused != nil:

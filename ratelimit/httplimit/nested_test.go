@@ -4,6 +4,7 @@ import (
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -46,6 +47,10 @@ func wrap(t *testing.T, l *ratelimit.Limiter, o httplimit.Options, next http.Han
 	return limit(next)
 }
 
+func costing(cost int64, l ...ratelimit.Limit) httplimit.Options {
+	return httplimit.Options{Limits: l, Cost: func(*http.Request) int64 { return cost }}
+}
+
 func send(h http.Handler) *httptest.ResponseRecorder {
 	w := httptest.NewRecorder()
 	h.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/", nil))
@@ -54,9 +59,6 @@ func send(h http.Handler) *httptest.ResponseRecorder {
 
 func TestNested_ChargesEachCounterOnce(t *testing.T) {
 	ten, rdb := ratelimit.PerHour(10), redistest.Shared(t).Client(t)
-	costing := func(cost int64, l ...ratelimit.Limit) httplimit.Options {
-		return httplimit.Options{Limits: l, Cost: func(*http.Request) int64 { return cost }}
-	}
 	otherClient := httplimit.Options{Limits: []ratelimit.Limit{ten}, Identity: func(*http.Request) string { return "user" }, Cost: costing(5).Cost}
 	for name, c := range map[string]struct {
 		layers []httplimit.Options // from the outside
@@ -196,6 +198,37 @@ func TestHeaders_HaveDistinctNames(t *testing.T) {
 	}
 	if body := w.Body.String(); !strings.Contains(body, `["1/1h0m0s","1/1h0m0s-2","API-3"]`) {
 		t.Errorf("body %s", body)
+	}
+}
+
+func TestHeaders_ListACounterOnce(t *testing.T) {
+	ten, other := ratelimit.PerHour(10).Fixed().Named("api"), ratelimit.PerHour(99).Fixed().Named("API")
+	for name, c := range map[string]struct {
+		layers   []httplimit.Options // from the outside
+		requests int
+		want     string
+	}{
+		"a higher cost":  {[]httplimit.Options{limits(ten), costing(5, ten)}, 1, `"api";r=5`},
+		"a lower cost":   {[]httplimit.Options{costing(5, ten), limits(ten)}, 1, `"api";r=5`},
+		"rising costs":   {[]httplimit.Options{limits(ten), costing(2, ten), limits(ten), costing(3, ten)}, 1, `"api";r=7`},
+		"beside another": {[]httplimit.Options{limits(other, ten), costing(5, ten)}, 1, `"API";r=98 "api-2";r=5`},
+		"two costs":      {[]httplimit.Options{limits(ten), costing(5, ten, other)}, 1, `"api";r=5 "API-2";r=94`},
+		"a denial":       {[]httplimit.Options{limits(ten), costing(6, ten)}, 2, `"api";r=3`},
+	} {
+		l := limiterFor(t, nil, "api", ratelimit.Policy{})
+		var h http.Handler = empty
+		for _, o := range slices.Backward(c.layers) {
+			h = wrap(t, l, o, h)
+		}
+		var header http.Header
+		for range c.requests {
+			header = send(h).Header()
+		}
+		states := regexp.MustCompile(`"[^"]*";r=\d+`).FindAllString(strings.Join(header.Values("RateLimit"), ", "), -1)
+		policies := strings.Count(strings.Join(header.Values("RateLimit-Policy"), ", "), ";q=")
+		if got := strings.Join(states, " "); got != c.want || policies != len(states) {
+			t.Errorf("%s: got %s and %d policies, want %s", name, got, policies, c.want)
+		}
 	}
 }
 
