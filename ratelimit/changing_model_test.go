@@ -48,7 +48,8 @@ func (m *planModel) check(limit ratelimit.Limit, cost int64, got ratelimit.Resul
 		least = limit.Count - m.admittedSince(now.Add(-memory))
 	}
 	if limit.StrictWindow {
-		most -= min(m.admittedSince(now.Add(-limit.Period)), m.admittedSince(m.changed))
+		windowStart := now.Add(-limit.Period + time.Nanosecond) // a request leaves at the end of its period, as in strict_test.go
+		most -= min(m.admittedSince(windowStart), m.admittedSince(m.changed))
 	} else if got.Allowed {
 		most -= cost
 	}
@@ -86,8 +87,12 @@ func TestChangingLimits_MatchModel_Long(t *testing.T) {
 			steps = append(steps, step{rapid.SampledFrom(pauses).Draw(rt, "pause"), limit, rapid.Int64Range(1, limit.Count).Draw(rt, "cost")})
 		}
 		var wrong error // rapid must not be called from inside the bubble
+		inMemory := rapid.Bool().Draw(rt, "in memory")
 		synctest.Test(t, func(t *testing.T) {
 			l := newLimiter(t, dialFake(t), ratelimit.Options{Namespace: "changing"})
+			if inMemory {
+				l = newLocal(t, ratelimit.Options{})
+			}
 			models := map[string]*planModel{"export": {}, "search": {}}
 			for i, s := range steps {
 				time.Sleep(s.pause)

@@ -9,11 +9,22 @@ import (
 	"github.com/go-nearside/nearside/ratelimit"
 )
 
+func inRedis(t *testing.T, test func(*testing.T, *ratelimit.Limiter)) {
+	synctest.Test(t, func(t *testing.T) { test(t, newLimiter(t, dialFake(t), ample)) })
+}
+
+// inEachStore runs a test in fake time with a limiter that counts in Redis, and with one that counts in memory.
+func inEachStore(t *testing.T, test func(*testing.T, *ratelimit.Limiter)) {
+	t.Run("Redis", func(t *testing.T) { inRedis(t, test) })
+	t.Run("memory", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) { test(t, newLocal(t, ratelimit.Options{})) })
+	})
+}
+
 func TestChangingCount_WindowStillEnds(t *testing.T) {
 	minute := ratelimit.PerMinute(1)
 	for _, limit := range []ratelimit.Limit{minute.Fixed().Named("plan"), minute.Strict().Named("plan")} {
-		synctest.Test(t, func(t *testing.T) {
-			l := newLimiter(t, dialFake(t), ample)
+		inEachStore(t, func(t *testing.T, l *ratelimit.Limiter) {
 			for call := range int64(20) { // a third of the limit
 				limit.Count = 1000 + call
 				if !allow(t, l, "id", 100, limit).Allowed {
@@ -33,12 +44,12 @@ var algorithms = map[string]func(ratelimit.Limit) ratelimit.Limit{
 }
 
 // forEachChange runs a test in fake time for each pair of algorithms, with an hourly and a per-second version of one limit.
-func forEachChange(t *testing.T, hourlyCount int64, test func(t *testing.T, hourly, perSecond ratelimit.Limit)) {
+func forEachChange(t *testing.T, hourlyCount int64, test func(t *testing.T, l *ratelimit.Limiter, hourly, perSecond ratelimit.Limit)) {
 	for from, before := range algorithms {
 		for to, after := range algorithms {
 			t.Run(from+" to "+to, func(t *testing.T) {
-				synctest.Test(t, func(t *testing.T) {
-					test(t, before(ratelimit.PerHour(hourlyCount).Named("export")), after(ratelimit.PerSecond(5).Named("export")))
+				inEachStore(t, func(t *testing.T, l *ratelimit.Limiter) {
+					test(t, l, before(ratelimit.PerHour(hourlyCount).Named("export")), after(ratelimit.PerSecond(5).Named("export")))
 				})
 			})
 		}
@@ -48,8 +59,7 @@ func forEachChange(t *testing.T, hourlyCount int64, test func(t *testing.T, hour
 // TestChangingPeriod_UpgradeEndsTheLockout checks that requests older than the new period do not count. The call with
 // another limit rewrites the identity's state in between.
 func TestChangingPeriod_UpgradeEndsTheLockout(t *testing.T) {
-	forEachChange(t, 5, func(t *testing.T, hourly, perSecond ratelimit.Limit) {
-		l := newLimiter(t, dialFake(t), ample)
+	forEachChange(t, 5, func(t *testing.T, l *ratelimit.Limiter, hourly, perSecond ratelimit.Limit) {
 		allow(t, l, "id", 5, hourly)
 		for call := range 6 {
 			time.Sleep(1200 * time.Millisecond)
@@ -66,8 +76,7 @@ func TestChangingPeriod_UpgradeEndsTheLockout(t *testing.T) {
 
 // TestChangingPeriod_BothVersionsInUse checks a rolling deploy: the hourly usage carries over once, not after each pause.
 func TestChangingPeriod_BothVersionsInUse(t *testing.T) {
-	forEachChange(t, 1000, func(t *testing.T, hourly, perSecond ratelimit.Limit) {
-		l := newLimiter(t, dialFake(t), ample)
+	forEachChange(t, 1000, func(t *testing.T, l *ratelimit.Limiter, hourly, perSecond ratelimit.Limit) {
 		allow(t, l, "id", 500, hourly)
 		if r := allow(t, l, "id", 1, perSecond); r.Allowed {
 			t.Errorf("requests of the same second do not count: %+v", r)
@@ -84,7 +93,7 @@ func TestChangingPeriod_BothVersionsInUse(t *testing.T) {
 }
 
 func TestChangingPeriod_UpgradeDuringAnOutage(t *testing.T) {
-	forEachChange(t, 1000, func(t *testing.T, hourly, perSecond ratelimit.Limit) {
+	forEachChange(t, 1000, func(t *testing.T, _ *ratelimit.Limiter, hourly, perSecond ratelimit.Limit) {
 		rdb := dialFake(t)
 		l := newLimiter(t, rdb, ratelimit.Options{OnFailure: ratelimit.FailLocal(1)})
 		allow(t, l, "id", 1000, hourly)
@@ -103,8 +112,8 @@ func TestChangingPeriod_WindowKeepsItsEnd(t *testing.T) {
 		"until a rounded deadline": func(left time.Duration) time.Duration { return left.Truncate(time.Minute) },
 		"about an hour":            func(left time.Duration) time.Duration { return time.Hour - left.Truncate(time.Second)/1000 },
 	} {
-		synctest.Test(t, func(t *testing.T) {
-			l, end := newLimiter(t, dialFake(t), ample), time.Now().Add(time.Hour)
+		inEachStore(t, func(t *testing.T, l *ratelimit.Limiter) {
+			end := time.Now().Add(time.Hour)
 			limit := func() ratelimit.Limit { return ratelimit.Per(3, period(time.Until(end))).Fixed().Named("plan") }
 			for call, pause := range []time.Duration{1, 7, 2400, 100, 500, 300} {
 				time.Sleep(pause * time.Second)
@@ -122,8 +131,8 @@ func TestChangingPeriod_WindowKeepsItsEnd(t *testing.T) {
 }
 
 func TestChangingPeriod_StrictWindowHoldsUntilItsDeadline(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		l, end, admitted := newLimiter(t, dialFake(t), ample), time.Now().Add(24*time.Hour), 0
+	inEachStore(t, func(t *testing.T, l *ratelimit.Limiter) {
+		end, admitted := time.Now().Add(24*time.Hour), 0
 		for left := time.Until(end); left > time.Second; left = time.Until(end) {
 			if allow(t, l, "id", 1, ratelimit.Per(5, left).Strict().Named("plan")).Allowed {
 				admitted++
@@ -139,8 +148,7 @@ func TestChangingPeriod_StrictWindowHoldsUntilItsDeadline(t *testing.T) {
 // TestChangingCount_BucketKeepsItsDebt checks that a change within one period frees nothing, however old the usage is.
 func TestChangingCount_BucketKeepsItsDebt(t *testing.T) {
 	for name, algorithm := range algorithms {
-		synctest.Test(t, func(t *testing.T) {
-			l := newLimiter(t, dialFake(t), ample)
+		inEachStore(t, func(t *testing.T, l *ratelimit.Limiter) {
 			allow(t, l, "id", 1000, algorithm(ratelimit.PerSecond(1000).Named("plan")))
 			time.Sleep(500 * time.Millisecond)
 			if r := allow(t, l, "id", 1, ratelimit.PerSecond(100).Named("plan")); r.Allowed {
@@ -152,8 +160,8 @@ func TestChangingCount_BucketKeepsItsDebt(t *testing.T) {
 
 func TestGiveBack_AfterThePeriodChanged(t *testing.T) {
 	for _, name := range []string{"fixed", "strict"} {
-		synctest.Test(t, func(t *testing.T) {
-			l, hourly, perMinute := newLimiter(t, dialFake(t), ample), algorithms[name](ratelimit.PerHour(9).Named("plan")), ratelimit.PerMinute(9).Strict().Named("plan")
+		inEachStore(t, func(t *testing.T, l *ratelimit.Limiter) {
+			hourly, perMinute := algorithms[name](ratelimit.PerHour(9).Named("plan")), ratelimit.PerMinute(9).Strict().Named("plan")
 			allow(t, l, "id", 1, hourly)
 			time.Sleep(20 * time.Second)
 			charged := allow(t, l, "id", 4, hourly)
@@ -177,8 +185,12 @@ func TestSettle_AfterTheLimitChanged(t *testing.T) {
 		},
 	} {
 		for _, actual := range []int64{10, 80} {
-			synctest.Test(t, func(t *testing.T) {
-				l, end := newLimiter(t, dialFake(t), ample), time.Now().Add(time.Hour+time.Microsecond)
+			stores := inEachStore
+			if name == "deadline" { // in memory, an unnamed limit is identified only by its numbers
+				stores = inRedis
+			}
+			stores(t, func(t *testing.T, l *ratelimit.Limiter) {
+				end := time.Now().Add(time.Hour + time.Microsecond)
 				var results []ratelimit.Result
 				for call, cost := range []int64{1, 50, 1} {
 					results = append(results, allow(t, l, "id", cost, limit(end, int64(call))))

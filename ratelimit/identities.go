@@ -1,9 +1,6 @@
 package ratelimit
 
-import (
-	"slices"
-	"time"
-)
+import "time"
 
 const (
 	maxIdentities      = 10_000  // in the fallback of a limiter with Redis
@@ -18,7 +15,8 @@ type identities struct {
 
 // identity is the usage of one identity's limits.
 type identity struct {
-	usages []*usage
+	usages  []*usage
+	changed bool // by the current call
 
 	load   float64   // the largest fraction of a limit that it has used since it was idle
 	idleAt time.Time // when all its limits are restored
@@ -86,49 +84,20 @@ func (id *identity) note(states []State, now time.Time) {
 	}
 }
 
-// usage returns the current usage of a limit. If its numbers have changed, that is a copy, which takes effect with keep: a call
-// that is not charged must not reduce the usage to its own capacity.
-func (id *identity) usage(l Limit, b bucket, now time.Time) *usage {
-	group := b.group()
-	u := id.find(group)
-	if u == nil {
-		id.usages = slices.DeleteFunc(id.usages, func(u *usage) bool { return !u.end.IsZero() && now.After(u.end) })
-		if b.slot == noName && len(id.usages) >= maxUnnamed { // one limit with changing numbers
-			group = bucket{slot: noName, kind: b.kind}
-			if b.kind == kindCalendar {
-				group.n = b.n
-				group.u = b.u
-			}
-			u = id.find(group)
-		}
+func (id *identity) add(u usage) *usage {
+	added := &id.single.usage
+	if len(id.usages) > 0 {
+		added = new(usage)
 	}
-	if u == nil {
-		u = &id.single.usage
-		if len(id.usages) > 0 {
-			u = new(usage)
-		}
-		*u = usage{group: group, limit: l, version: b}
-		id.usages = append(id.usages, u)
-	}
-	if u.version != b {
-		u = u.as(l, b)
-	}
-	if b.kind == kindCalendar {
-		u.end = time.Unix(b.n+b.u, 0)
-	}
-	u.advance(l, now)
-	return u
+	*added = u
+	id.usages = append(id.usages, added)
+	id.changed = true
+	return added
 }
 
-func (id *identity) keep(u *usage) {
-	if kept := id.find(u.group); kept != u && kept != nil {
-		*kept = *u
-	}
-}
-
-func (id *identity) find(group bucket) *usage {
+func (id *identity) find(group, version bucket) *usage {
 	for _, u := range id.usages {
-		if u.group == group {
+		if u.version == version && u.group == group {
 			return u
 		}
 	}

@@ -19,13 +19,19 @@ func newLocals(share float64, capacity int) *localLimits {
 	return &localLimits{share: share, identities: identities{capacity: capacity, byKey: map[string]*identity{}}}
 }
 
+// shareEstimate is this process's recent use of a limit in Wait.
+type shareEstimate struct {
+	recentUse      float64   // decays exponentially
+	since, counted time.Time // the first and last call that it includes
+}
+
 // count records usage by this process that Redis allowed.
-func (u *usage) count(l Limit, cost float64, now time.Time) {
-	if u.since.IsZero() {
-		u.since = now
+func (e *shareEstimate) count(l Limit, cost float64, now time.Time) {
+	if e.since.IsZero() {
+		e.since = now
 	}
-	u.recentUse = u.recentUse*math.Exp(-now.Sub(u.counted).Seconds()/horizon(l)) + cost
-	u.counted = now
+	e.recentUse = e.recentUse*math.Exp(-now.Sub(e.counted).Seconds()/horizon(l)) + cost
+	e.counted = now
 }
 
 // horizon returns the time constant, in seconds, of the moving average that estimates this process's share.
@@ -33,16 +39,18 @@ func (u *usage) count(l Limit, cost float64, now time.Time) {
 func horizon(l Limit) float64 { return max(1, 10*l.Period.Seconds()) }
 
 // shareOf returns the fraction of a limit that this process may use.
-func (m *localLimits) shareOf(c *call, u *usage, l Limit) float64 {
+func (m *localLimits) shareOf(c *call, u *usage) float64 {
 	if !c.waits || !m.estimatesWaits {
 		return m.share
 	}
-	seen := max(u.counted.Sub(u.since), l.Period).Seconds()
+	l := u.limit
+	span := u.share.counted.Sub(u.share.since)
+	seen := max(span, l.Period).Seconds()
 	all := float64(l.Count) / l.Period.Seconds() * horizon(l) * (1 - math.Exp(-seen/horizon(l))) // the total that the limit allows in that time
-	if span := u.counted.Sub(u.since); l.window() && span >= l.Period {
+	if l.window() && span >= l.Period {
 		all += float64(l.Count) * math.Exp(-seen/horizon(l)) // a span of n periods includes the bursts of n+1 windows
 	}
-	return max(minShare, min(1, u.recentUse/all))
+	return max(minShare, min(1, u.share.recentUse/all))
 }
 
 // minShare is the share of a process that has not used the limit recently.
@@ -51,31 +59,56 @@ const minShare = 0.1
 // rounding covers the error of floating-point arithmetic, so that a request fits at exactly its RetryAfter.
 const rounding = 1e-9
 
+// usagesOf appends the usage of each limit of a call.
+func (id *identity) usagesOf(named []*usage, c *call, now time.Time) []*usage {
+	for i, l := range c.limits {
+		named = append(named, id.usage(l, c.buckets[i], now))
+	}
+	return named
+}
+
+// charge adds a cost for each named usage to all its versions. Only the named one can exceed its capacity.
+func (id *identity) charge(named []*usage, costs []float64, now time.Time) {
+	id.changed = true
+	for i, u := range id.versionsOf(named, now) {
+		if u == named[i] {
+			u.charge(costs[i], now)
+		} else {
+			u.chargeUpTo(u.capacity(), costs[i], now)
+		}
+	}
+}
+
 // learn adopts the state that Redis reported, so that an outage starts from it.
 func (m *localLimits) learn(c *call, now time.Time) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	charged := c.result.Allowed && !c.peek
 	id := m.identities.get(c.key, now)
 	id.note(c.result.Limits, now)
+	named := id.usagesOf(make([]*usage, 0, maxLimits), c, now)
+	charged := c.result.Allowed && !c.peek
+	if charged {
+		var costs [maxLimits]float64
+		for i := range named {
+			costs[i] = float64(c.cost)
+		}
+		id.charge(named, costs[:], now)
+	}
 	for i, s := range c.result.Limits {
-		u := id.usage(s.Limit, c.buckets[i], now)
+		u := named[i]
 		used := float64(s.Limit.capacity() - s.Remaining)
 		at := now
 		if s.Limit.window() && used > 0 {
 			at = now.Add(min(0, s.ResetAfter-s.Limit.Period)) // a strict window lasts one step longer than its period
 		}
 		if charged && c.waits {
-			u.count(s.Limit, float64(c.cost), now)
-		}
-		if charged {
-			u.charge(s.Limit, float64(c.cost), now)
+			u.share.count(s.Limit, float64(c.cost), now)
 		}
 		if charged || used > u.used {
-			u.set(s.Limit, used, at)
-			id.keep(u)
+			u.set(used, at)
 		}
 	}
+	id.finish(named, now)
 }
 
 // decide allows a call if all limits do. Costs are divided by the share, to account for the other processes:
@@ -87,33 +120,31 @@ func (m *localLimits) decide(c *call) Result {
 	c.answered = now
 	id := m.identities.get(c.key, now)
 	result := Result{Allowed: true, Source: SourceLocal, Limits: make([]State, len(c.limits))}
-	var all [maxLimits]*usage
+	named := id.usagesOf(make([]*usage, 0, maxLimits), c, now)
 	var shares, costs [maxLimits]float64
-	for i, l := range c.limits {
-		u := id.usage(l, c.buckets[i], now)
-		all[i] = u
-		shares[i] = m.shareOf(c, u, l)
+	for i, u := range named {
+		shares[i] = m.shareOf(c, u)
 		costs[i] = float64(c.cost) / shares[i]
-		over := min(costs[i], float64(l.capacity())) + u.used - float64(l.capacity()) // one request fits, however small the share
-		result.Limits[i].Limit = l
+		over := min(costs[i], u.capacity()) + u.used - u.capacity() // one request fits, however small the share
+		result.Limits[i].Limit = c.limits[i]
 		if over > rounding {
-			result.Limits[i].RetryAfter = u.after(l, over, now)
+			result.Limits[i].RetryAfter = u.after(over, now)
 			result.Allowed = false
 		}
 	}
-	for i, l := range c.limits {
-		u, s := all[i], &result.Limits[i]
-		if result.Allowed && !c.peek {
-			u.charge(l, costs[i], now)
-			id.keep(u)
-		}
-		left := math.Floor(max(0, float64(l.capacity())-u.used)*shares[i] + rounding)
+	if result.Allowed && !c.peek {
+		id.charge(named, costs[:], now)
+	}
+	for i, u := range named {
+		s := &result.Limits[i]
+		left := math.Floor(max(0, u.capacity()-u.used)*shares[i] + rounding)
 		s.Remaining = int64(left)
-		s.ResetAfter = u.after(l, u.used, now)
+		s.ResetAfter = u.after(u.used, now)
 		if u.used > 0 {
-			s.MoreAfter = min(s.ResetAfter, u.after(l, u.used-float64(l.capacity())+(left+1)/shares[i], now))
+			s.MoreAfter = min(s.ResetAfter, u.after(u.used-u.capacity()+(left+1)/shares[i], now))
 		}
 	}
+	id.finish(named, now)
 	id.note(result.Limits, now)
 	result.decide()
 	return result
@@ -124,25 +155,26 @@ func (m *localLimits) settle(c *call, difference int64, now time.Time) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	id := m.identities.byKey[c.key]
-	if id == nil {
+	if id == nil || difference == 0 {
 		return
 	}
-	for i, charged := range c.limits {
-		u := id.find(id.usage(charged, c.buckets[i], now).group)
-		l := u.limit // its numbers may have changed since
-		u.advance(l, now)
+	named := id.usagesOf(make([]*usage, 0, maxLimits), c, now)
+	for i, u := range id.versionsOf(named, now) {
 		cost := float64(difference)
 		if c.result.Source == SourceLocal {
-			cost /= m.shareOf(c, u, l)
+			cost /= m.shareOf(c, named[i])
 		}
-		if cost < 0 {
-			u.refund(l, -cost, c.answered, now)
-		} else if l.window() {
-			u.charge(l, min(cost, max(0, float64(l.capacity())-u.used)), now)
-		} else {
-			u.charge(l, min(cost, max(0, 10*float64(l.capacity())-u.used)), now)
+		switch {
+		case cost < 0:
+			u.refund(-cost, c.answered, now)
+		case u.limit.window():
+			u.chargeUpTo(u.capacity(), cost, now)
+		default:
+			u.chargeUpTo(10*u.capacity(), cost, now)
 		}
 	}
+	id.changed = true
+	id.finish(named, now)
 }
 
 func (m *localLimits) forget(key string) {

@@ -88,7 +88,7 @@ func TestWait_KeepsItsShareByDefault(t *testing.T) {
 	}
 }
 
-// The pauses are multiples of the step of the sliding window, so that many calls fit exactly.
+// The pauses are whole seconds, so that many calls fit exactly. A sliding window has other steps in memory; see strict_test.go.
 func TestNewLocal_DecidesLikeRedis(t *testing.T) {
 	for _, limit := range []ratelimit.Limit{
 		ratelimit.PerMinute(3), ratelimit.PerMinute(7).Burst(4), ratelimit.PerMinute(60).Burst(3), ratelimit.PerMinute(5).Fixed(),
@@ -173,14 +173,41 @@ func TestNewLocal_ChangingLimitKeepsItsUsage(t *testing.T) {
 	}
 }
 
-func TestNewLocal_SettlesAfterAnUpgrade(t *testing.T) {
-	l, small, large := newLocal(t, ratelimit.Options{}), ratelimit.PerHour(5).Fixed().Named("plan"), ratelimit.PerHour(20).Fixed().Named("plan")
-	reserved := allow(t, l, "id", 2, small)
-	allow(t, l, "id", 10, large)
-	err := l.Settle(t.Context(), reserved, 4)
-	if r := allow(t, l, "id", 1, large); err != nil || r.Remaining != 5 {
-		t.Errorf("%d remain, want 5; %v", r.Remaining, err)
+// TestNewLocal_ChangesLimitsLikeRedis_Long mixes versions of one limit and settles earlier calls. No time passes, because what
+// carries over is then an estimate; see planModel.
+func TestNewLocal_ChangesLimitsLikeRedis_Long(t *testing.T) {
+	redistest.Slow(t)
+	var limits []ratelimit.Limit
+	for _, count := range []int64{5, 10, 20} {
+		for _, l := range []ratelimit.Limit{ratelimit.PerMinute(count), ratelimit.PerHour(count)} {
+			limits = append(limits, l, l.Fixed(), l.Strict())
+		}
+		limits = append(limits, ratelimit.PerCalendarDay(count, time.UTC))
 	}
+	synctest.Test(t, func(t *testing.T) {
+		shared, local := newLimiter(t, dialFake(t), ample), newLocal(t, ratelimit.Options{})
+		for seed := range uint64(100) {
+			random, id, name := rand.New(rand.NewPCG(seed, 1)), fmt.Sprint(seed), []string{"plan", ""}[seed%2]
+			var allowed [][2]ratelimit.Result
+			for step := range 20 {
+				if len(allowed) > 0 && random.IntN(3) == 0 {
+					earlier, actual := allowed[random.IntN(len(allowed))], random.Int64N(14)
+					if err := errors.Join(shared.Settle(t.Context(), earlier[0], actual), local.Settle(t.Context(), earlier[1], actual)); err != nil {
+						t.Fatal(err)
+					}
+					continue
+				}
+				limit, cost := limits[random.IntN(len(limits))].Named(name), 1+random.Int64N(4)
+				want, got := allow(t, shared, id, cost, limit), allow(t, local, id, cost, limit)
+				if got.Allowed != want.Allowed || want.Source == ratelimit.SourceRedis && got.Remaining != want.Remaining {
+					t.Fatalf("seed %d, step %d: got %+v, want %+v", seed, step, got, want)
+				}
+				if got.Allowed {
+					allowed = append(allowed, [2]ratelimit.Result{want, got})
+				}
+			}
+		}
+	})
 }
 
 func TestNew_RefusesUnprintableNames(t *testing.T) {

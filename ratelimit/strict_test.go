@@ -25,9 +25,13 @@ func TestStrict_NoIntervalExceedsLimit_Long(t *testing.T) {
 		step := 61*((period+59*time.Microsecond)/60).Truncate(time.Microsecond) - period
 		pauses := rapid.SliceOfN(rapid.Int64Range(0, int64(period/time.Microsecond)*2/count), 1, 60).Draw(rt, "pauses")
 		costs := rapid.SliceOfN(rapid.Int64Range(1, max(1, count/2)), len(pauses), len(pauses)).Draw(rt, "costs")
+		inMemory := rapid.Bool().Draw(rt, "in memory")
 		wrong := ""
 		synctest.Test(t, func(t *testing.T) {
 			l := newLimiter(t, dialFake(t), ratelimit.Options{Namespace: "strict"})
+			if inMemory {
+				l = newLocal(t, ratelimit.Options{})
+			}
 			var passed []time.Time // one for each request
 			within := func(now time.Time, d time.Duration) (n int64) {
 				for _, at := range passed {

@@ -6,15 +6,15 @@ import (
 	"time"
 )
 
-// usage is this process's estimate of how much of a limit all processes have used.
+// usage is this process's estimate of how much of one version of a limit all processes have used.
 type usage struct {
 	group   bucket // see bucket.group
-	limit   Limit  // as of the last charge
-	version bucket // its numbers
+	version bucket
+	limit   Limit
 
 	used float64
 	at   time.Time // when used was computed for a bucket, or when a fixed window began
-	end  time.Time // of a calendar period
+	seen time.Time // when a call that changed the identity last named this version
 	log  []logged  // the parts of used in a sliding window, oldest first
 
 	// For a bucket, since it was last full: the first charge that was refunded, and the total withheld from
@@ -22,8 +22,7 @@ type usage struct {
 	firstRefunded time.Time
 	withheld      float64
 
-	recentUse      float64   // this process's recent use, decaying exponentially
-	since, counted time.Time // the first and last call included in here
+	share shareEstimate
 }
 
 // logged is the use within one tick of a sliding window. It counts until a period after last.
@@ -32,27 +31,29 @@ type logged struct {
 	cost        float64
 }
 
-// as returns a copy for other numbers of the limit. As in Redis, at most their capacity carries over.
-func (u *usage) as(l Limit, version bucket) *usage {
-	other := *u
-	other.limit = l
-	other.version = version
-	other.log = nil
-	if l.StrictWindow {
-		other.log = slices.Clone(u.log)
+func (u *usage) capacity() float64 { return float64(u.limit.capacity()) }
+
+// end returns the end of a calendar period.
+func (u *usage) end() time.Time { return time.Unix(u.version.n+u.version.u, 0) }
+
+// memory returns the time after which a request no longer counts.
+func (u *usage) memory() time.Duration {
+	if u.limit.window() {
+		return u.limit.Period
 	}
-	other.set(l, min(u.used, float64(l.capacity())), u.at)
-	return &other
+	return time.Duration(math.Round(float64(u.limit.Period) * (u.capacity() / float64(u.limit.Count))))
 }
 
 // advance restores the capacity that has become available by now.
-func (u *usage) advance(l Limit, now time.Time) {
+func (u *usage) advance(now time.Time) {
+	l := &u.limit
 	switch passed := now.Sub(u.at); {
 	case l.Calendar.unit != "":
-	case l.StrictWindow:
-		if len(u.log) == 0 && u.used > 0 { // the limit had another algorithm before
-			u.log = []logged{{u.at, u.at, u.used}}
+		u.at = now
+		if now.After(u.end()) {
+			u.used = 0
 		}
+	case l.StrictWindow:
 		u.log = slices.DeleteFunc(u.log, func(part logged) bool { return now.Sub(part.last) >= l.Period })
 		u.used = 0
 		u.at = now
@@ -60,7 +61,7 @@ func (u *usage) advance(l Limit, now time.Time) {
 			u.used += part.cost
 		}
 	case !l.FixedWindow:
-		u.used = max(0, u.used-refill(l, passed))
+		u.used = max(0, u.used-refill(*l, passed))
 		u.at = now
 		if u.used == 0 {
 			u.withheld = 0
@@ -76,12 +77,12 @@ func refill(l Limit, d time.Duration) float64 {
 }
 
 // charge adds use, even above the capacity, which a small share of a small bucket requires.
-func (u *usage) charge(l Limit, cost float64, now time.Time) {
+func (u *usage) charge(cost float64, now time.Time) {
 	u.used += cost
-	if !l.StrictWindow {
+	if !u.limit.StrictWindow || cost == 0 {
 		return
 	}
-	if n := len(u.log); n == 0 || now.Sub(u.log[n-1].first) >= l.Period/strictTicks {
+	if n := len(u.log); n == 0 || now.Sub(u.log[n-1].first) >= u.limit.Period/strictTicks {
 		u.log = append(u.log, logged{first: now})
 	}
 	newest := &u.log[len(u.log)-1]
@@ -91,11 +92,18 @@ func (u *usage) charge(l Limit, cost float64, now time.Time) {
 	}
 }
 
+// chargeUpTo adds use, but does not raise the total above a ceiling.
+func (u *usage) chargeUpTo(ceiling, cost float64, now time.Time) {
+	total := max(u.used, min(u.used+cost, ceiling))
+	u.charge(cost, now)
+	u.set(total, u.at)
+}
+
 // set replaces the total. A sliding window dates additional use at the given time, and drops its
 // oldest use first.
-func (u *usage) set(l Limit, used float64, at time.Time) {
+func (u *usage) set(used float64, at time.Time) {
 	if used > u.used {
-		u.charge(l, used-u.used, at)
+		u.charge(used-u.used, at)
 	}
 	for i := range u.log {
 		gone := min(u.log[i].cost, max(0, u.used-used))
@@ -107,16 +115,20 @@ func (u *usage) set(l Limit, used float64, at time.Time) {
 }
 
 // refund removes the part of a charge that still counts.
-func (u *usage) refund(l Limit, cost float64, charged, now time.Time) {
+func (u *usage) refund(cost float64, charged, now time.Time) {
+	l := u.limit
 	switch {
 	case l.Calendar.unit != "":
 	case l.StrictWindow:
-		i := slices.IndexFunc(u.log, func(part logged) bool { return !part.last.Before(charged) })
-		if i < 0 || now.Sub(charged) >= l.Period {
-			return
+		owed := cost
+		for i, part := range slices.Backward(u.log) {
+			if !part.first.After(charged) { // carryOver may have dated the charge earlier
+				gone := min(owed, part.cost)
+				u.log[i].cost -= gone
+				owed -= gone
+			}
 		}
-		cost = min(cost, u.log[i].cost)
-		u.log[i].cost -= cost
+		cost -= owed
 	case !l.FixedWindow:
 		// Overlapping charges share one refill, which is withheld only once.
 		if u.withheld == 0 || charged.Before(u.firstRefunded) {
@@ -132,12 +144,13 @@ func (u *usage) refund(l Limit, cost float64, charged, now time.Time) {
 }
 
 // after returns the time until the given amount of capacity has been restored.
-func (u *usage) after(l Limit, amount float64, now time.Time) (d time.Duration) {
+func (u *usage) after(amount float64, now time.Time) (d time.Duration) {
+	l := &u.limit
 	switch {
 	case amount <= 0:
 		return 0
 	case l.Calendar.unit != "":
-		return u.end.Sub(now)
+		return u.end().Sub(now)
 	case l.FixedWindow:
 		return l.Period - now.Sub(u.at)
 	case l.StrictWindow:
