@@ -2,9 +2,7 @@ package feed
 
 import (
 	"fmt"
-	"reflect"
 	"slices"
-	"uuid"
 
 	"github.com/go-nearside/nearside/internal/errlist"
 )
@@ -75,8 +73,8 @@ func (s *Sink) CheckColumns(table string, columns []Column, ignoreCase bool) (wi
 type ruleCatalog struct {
 	sent    []string // the columns that its rows should have
 	ignore  []string // Options.Ignore, without the inputs of generated columns that matter
-	inexact []string // the columns that the function must not read
-	probed  []string // those that it has read from a row of placeholders
+	inexact []string // the columns whose text must not reach its key
+	probed  probe
 }
 
 func (c *ruleCatalog) inexactColumns() []string {
@@ -94,49 +92,15 @@ func (r *rule) learn(columns []Column, sent Row) error {
 		if sent.index(r.options.Ignore, column.Name) < 0 {
 			c.ignore = slices.DeleteFunc(c.ignore, func(name string) bool { return sent.index(column.Inputs, name) >= 0 })
 		}
-		parsed := column.Type == "uuid" && r.parsesUUID
-		if column.Inexact && r.keepsSpelling && !parsed {
+		if column.Inexact && r.keepsSpelling {
 			c.inexact = append(c.inexact, column.Name)
 		}
 	}
 	if earlier := r.catalog.Load(); earlier != nil { // the function may be running by now
 		c.probed = earlier.probed
 	} else if len(c.inexact) > 0 {
-		c.probed, _ = r.reads(withPlaceholders(sent, columns))
+		c.probed = r.probe(columns, sent)
 	}
 	r.catalog.Store(c)
-	return sent.checkSpelling(c.probed, c.inexact)
-}
-
-// withPlaceholders gives a row values that most functions can parse, so that they read on.
-func withPlaceholders(sent Row, columns []Column) Row {
-	for _, c := range columns {
-		switch {
-		case c.Omitted:
-		case c.Type == "uuid":
-			sent.values = append(sent.values, []byte(uuid.Max().String()))
-		default:
-			sent.values = append(sent.values, []byte("1"))
-		}
-	}
-	return sent
-}
-
-// contains reports whether a type of keys, or one of its parts, matches.
-func contains(t reflect.Type, matches func(reflect.Type) bool) bool {
-	switch {
-	case matches(t):
-		return true
-	case t.Kind() == reflect.Array:
-		return contains(t.Elem(), matches)
-	case t.Kind() == reflect.Struct:
-		return slices.ContainsFunc(slices.Collect(t.Fields()), func(f reflect.StructField) bool { return contains(f.Type, matches) })
-	}
-	return false
-}
-
-func isText(t reflect.Type) bool { return t.Kind() == reflect.String || t.Kind() == reflect.Interface }
-
-func isUUID(t reflect.Type) bool {
-	return t.Kind() == reflect.Array && t.ConvertibleTo(reflect.TypeFor[[16]byte]())
+	return c.probed.row.checkSpelling(c.probed.read, c.inexact, c.probed.key)
 }

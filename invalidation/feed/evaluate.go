@@ -39,15 +39,6 @@ func (e *oldValueError) remedy(table string) string {
 		"or see docs/postgresql.md for rules that avoid old values: a tag for each row, or Row.Immutable for updates", e.column, table)
 }
 
-// spellingError means that a rule derives its key from a column that the database finds under several spellings.
-type spellingError struct{ column string }
-
-func (e *spellingError) Error() string {
-	return fmt.Sprintf("the rule reads the column %q, whose type or collation lets the database find one value under several spellings", e.column)
-}
-
-const spellingRemedy = "set Hooks.Normalize of the cache, so that they share an entry; see 'Several spellings of one key' in docs/keys.md"
-
 // evaluate calls the function of a rule and records the columns that it reads. It returns ErrSkip only if the
 // row can safely be skipped.
 func evaluate[T any](f func(Row) (T, error), row Row, listed bool) (result T, reads *columnReads, err error) {
@@ -76,16 +67,10 @@ func keyOf[K any](key func(Row) (K, error), row Row, inexact []string) (K, error
 	if reads.unreliable != "" {
 		return k, &oldValueError{reads.unreliable}
 	}
-	return k, row.checkSpelling(reads.names, inexact)
-}
-
-func (r Row) checkSpelling(read, inexact []string) error {
-	for _, column := range read {
-		if r.index(inexact, column) >= 0 {
-			return &spellingError{column}
-		}
+	if len(inexact) == 0 {
+		return k, nil
 	}
-	return nil
+	return k, row.checkSpelling(reads.names, inexact, k)
 }
 
 // tagsOf returns the tags of a row. If they depend on a column whose old value is unknown, the rule must also

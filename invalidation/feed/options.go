@@ -94,16 +94,20 @@ func (r *rule) skips(same func(column string) bool, after Row) bool {
 	if slices.ContainsFunc(r.watched(after), mayDiffer) {
 		return false
 	}
-	read, returned := r.reads(after)
+	read, _, returned := r.reads(after)
 	return returned && !slices.ContainsFunc(read, mayDiffer)
 }
 
-// reads returns the columns that the rule's function reads from a row, and whether it has returned rather than panicked.
-func (r *rule) reads(row Row) (columns []string, returned bool) {
+// reads returns the columns that the rule's function reads from a row, its result or nil if it has failed, and whether it has
+// returned rather than panicked.
+func (r *rule) reads(row Row) (columns []string, result any, returned bool) {
 	row.reads = &columnReads{listed: true}
 	guard.Run(func() error {
-		r.call(row)
+		value, err := r.call(row)
+		if err == nil {
+			result = value
+		}
 		return nil
 	}, func(panicked error) { returned = panicked == nil })
-	return row.reads.names, returned
+	return row.reads.names, result, returned
 }

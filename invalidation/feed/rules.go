@@ -23,13 +23,12 @@ type rule struct {
 	client  *cache.Client
 	drops   func(full func()) drops // creates the set for a new batch; it calls full on overflow
 	add     func(*Batch, Row) error // adds the invalidations for a row
-	call    func(Row)               // only calls the application's function
+	call    func(Row) (any, error)  // only calls the application's function
 
 	cache       cachehook.Cache      // the internal side of to.cache
 	declaration feedhook.Declaration // nil unless package tables has added the rule
 
 	keepsSpelling bool                        // its cache has an entry for each spelling of a key
-	parsesUUID    bool                        // its key has a field for one
 	catalog       atomic.Pointer[ruleCatalog] // nil unless the source knows the columns
 }
 
@@ -71,9 +70,8 @@ func KeysWith[K comparable, V any](f *Feed, table string, c *cache.Cache[K, V], 
 	hook.Of(c).NoteSource()
 	r := &rule{table: table, to: target{c.Client(), c}, cache: hook.Of(c), name: fmt.Sprintf("cache %q", c.Name()), options: options}
 	r.drops = func(full func()) drops { return &dropSet[K]{some: c.Invalidate, all: c.InvalidateAll, full: full} }
-	r.call = func(row Row) { _, _ = key(row) }
-	r.keepsSpelling = contains(reflect.TypeFor[K](), isText) && !r.cache.Normalizes()
-	r.parsesUUID = contains(reflect.TypeFor[K](), isUUID)
+	r.call = func(row Row) (any, error) { return key(row) }
+	r.keepsSpelling = hasText(reflect.TypeFor[K]()) && !r.cache.Normalizes()
 	r.add = func(b *Batch, row Row) error {
 		k, err := keyOf(key, row, r.catalog.Load().inexactColumns())
 		if err == nil {
@@ -108,7 +106,7 @@ func TagsWith(f *Feed, table string, client *cache.Client, tags func(Row) ([]str
 	r.drops = func(full func()) drops {
 		return &dropSet[string]{some: client.InvalidateTags, all: client.InvalidateAllTags, full: full}
 	}
-	r.call = func(row Row) { _, _ = tags(row) }
+	r.call = func(row Row) (any, error) { return tags(row) }
 	r.add = func(b *Batch, row Row) error {
 		names, err := tagsOf(tags, row)
 		switch {

@@ -14,6 +14,7 @@ import (
 	"github.com/go-nearside/nearside/cache/tables"
 	"github.com/go-nearside/nearside/internal/dev/feedtest"
 	"github.com/go-nearside/nearside/internal/dev/tablestest"
+	"github.com/go-nearside/nearside/invalidation/feed"
 	"github.com/go-nearside/nearside/invalidation/pgfeed"
 )
 
@@ -21,9 +22,9 @@ const topicsSchema = `
 	CREATE EXTENSION citext; CREATE DOMAIN email AS citext;
 	CREATE COLLATION caseless (provider = icu, locale = 'und-u-ks-level2', deterministic = false);
 	CREATE TABLE topics (id BIGINT PRIMARY KEY, title TEXT, exact VARCHAR(9) COLLATE "C",
-		slug CITEXT, owner email, label TEXT COLLATE caseless, code CHAR(9), token UUID, host INET);
+		slug CITEXT, owner email, label TEXT COLLATE caseless, code CHAR(9), token UUID, device UUID, host INET);
 	ALTER TABLE topics REPLICA IDENTITY FULL;
-	INSERT INTO topics (id, title, slug) VALUES (7, 'old', 'NEWS')`
+	INSERT INTO topics (id, title, slug, token, device) VALUES (7, 'old', 'NEWS', gen_random_uuid(), gen_random_uuid())`
 
 func (p *process) topics(t *testing.T, name string, normalize func(string) string) *cache.Cache[string, string] {
 	load := func(ctx context.Context, slug string) (title string, err error) {
@@ -78,9 +79,51 @@ func TestKeys_RefusesAnInexactColumnWithoutNormalize(t *testing.T) {
 		return f
 	}
 	mustRefuse(t, withText("slug"), `"slug"`)
+	mustRefuse(t, withText("device"), `"device"`)
 	exact := withText("title")
 	feedtest.Run(t, exact)
 	reads(t, exact)
+}
+
+// The function skips the row of placeholders, so only real rows show what it does with each UUID.
+func TestKeys_ChecksEachUUIDOfARow(t *testing.T) {
+	t.Parallel()
+	type key struct {
+		Token uuid.UUID
+		Text  string
+	}
+	for _, c := range []struct {
+		column, device string
+		whole          bool
+	}{{"title", "device", false}, {"device", "device", true}, {"device", "token", true}, {"device", "NULL", false}} {
+		w := newWorld(t)
+		w.postgres.SQL(t, topicsSchema+"; UPDATE topics SET device = "+c.device)
+		p := w.process(t)
+		composite, err := cache.New[key, string](p.client, "composite", nil, cache.Policy{TTL: time.Hour})
+		if err != nil {
+			t.Fatal(err)
+		}
+		f := w.feed(t, slog.DiscardHandler)
+		pgfeed.Keys(f, "topics", composite, func(r pgfeed.Row) (k key, err error) {
+			token, _ := r.Lookup("token")
+			k.Text, _ = r.Lookup(c.column)
+			if id, _ := r.Int64("id"); id != 7 {
+				return k, feed.ErrSkip
+			}
+			k.Token, err = uuid.Parse(token)
+			return k, err
+		})
+		feedtest.Run(t, f)
+		awaitCaughtUp(t, f)
+		before := f.Stats().Whole
+		w.postgres.SQL(t, "UPDATE topics SET title = 'new'")
+		if err := f.Sync(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		if whole := f.Stats().Whole > before; whole != c.whole {
+			t.Errorf("%+v: invalidated the whole cache: %v", c, whole)
+		}
+	}
 }
 
 func TestKeys_NoSpellingStaysStale(t *testing.T) {

@@ -179,7 +179,7 @@ var otherMutants = []mutant{
 	},
 	{
 		name:  "a feed invalidates one spelling of a key",
-		edits: []edit{{"invalidation/feed/evaluate.go", "return k, row.checkSpelling(reads.names, inexact)", "return k, nil"}},
+		edits: []edit{{"invalidation/feed/evaluate.go", "return k, row.checkSpelling(reads.names, inexact, k)", "return k, nil"}},
 		test:  "TestKeys_NoSpellingStaysStale$", in: ".", module: "invalidation/pgfeed",
 	},
 	{
