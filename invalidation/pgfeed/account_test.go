@@ -30,6 +30,7 @@ func TestSetup_SeparateAccountProtectsWrites(t *testing.T) {
 				w.postgres.SQL(t, statements)
 			}
 			p.start(t, pgfeed.Config{ConnString: url}, byID)
+			w.awaitSQL(t, "SELECT count(obj_description(oid, 'pg_publication')) FROM pg_publication", "1")
 			w.postgres.SQL(t, "ALTER TABLE products REPLICA IDENTITY NOTHING")
 			w.awaitSQL(t, "SELECT count(*) FROM pg_publication_rel", "0")
 		})

@@ -2,6 +2,7 @@ package pgfeed
 
 import (
 	"context"
+	"errors"
 
 	"github.com/jackc/pgx/v5"
 
@@ -14,11 +15,20 @@ const unlimited = "-1"
 const limitWAL = "run ALTER SYSTEM SET max_slot_wal_keep_size = '10GB' as a superuser, and then SELECT pg_reload_conf(); " +
 	"if the host limits slots in another way, set Config.AllowUnlimitedWAL"
 
+// SQL expressions for the comment of a publication, and for the feed's part of it. The identifier is the same on a standby, but
+// not on a server that was created from a dump.
+const (
+	comment = `obj_description(oid, 'pg_publication')`
+	mark    = `format('nearside has had a slot in system %s.', (pg_control_system()).system_identifier)`
+
+	isMarked = `strpos(coalesce(` + comment + `, ''), ` + mark + `) > 0`
+)
+
 // claimSlot is called at startup, before anything is changed. It returns an error if the slot is that of another program, and a
 // refusal if creating it would put the disk at risk.
 //
-// A feed creates its publication before its slot, with options that are not the default. That and its checkpoint both survive
-// a failover.
+// A feed creates its publication before its slot, with options that are not the default. Its checkpoint and the comment of
+// markPublication each show that it has had a slot.
 func (s *source) claimSlot(ctx context.Context, conn *pgx.Conn, to *feed.Sink) (refusal, err error) {
 	var exists, otherReader, published bool
 	var bound string
@@ -38,6 +48,10 @@ func (s *source) claimSlot(ctx context.Context, conn *pgx.Conn, to *feed.Sink) (
 	if exists || published {
 		followed, err = to.HasFollowed(ctx)
 	}
+	needsMark := risksDisk && published && !followed && err == nil
+	if needsMark {
+		err = conn.QueryRow(ctx, `SELECT EXISTS (SELECT FROM pg_publication WHERE pubname = $1 AND `+isMarked+`)`, s.slot).Scan(&followed)
+	}
 	switch {
 	case followed || err != nil:
 		return nil, err
@@ -46,4 +60,19 @@ func (s *source) claimSlot(ctx context.Context, conn *pgx.Conn, to *feed.Sink) (
 			"choose another Config.Slot, or drop the slot if nothing needs it", s.slot)
 	}
 	return setupError("max_slot_wal_keep_size is unlimited, so a slot would fill the disk while no instance runs: %s", limitWAL), nil
+}
+
+// markPublication records that the feed has had a slot, in a place that survives a failover and the loss of Redis. It does
+// nothing unless the user owns the publication.
+func (s *source) markPublication(ctx context.Context, conn *pgx.Conn) error {
+	var statement string
+	err := conn.QueryRow(ctx, `
+		SELECT format('COMMENT ON PUBLICATION %I IS %L', pubname, concat_ws(E'\n', `+comment+`, `+mark+`)) FROM pg_publication
+		WHERE pubname = $1 AND pg_has_role(pubowner, 'USAGE') AND NOT `+isMarked, s.slot).Scan(&statement)
+	if errors.Is(err, pgx.ErrNoRows) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	return execDDL(ctx, conn, "SET LOCAL synchronous_commit = local; "+statement)
 }

@@ -71,6 +71,7 @@ func TestUnlimitedWAL_RefusesOnlyTheFirstSlot(t *testing.T) {
 	for _, lost := range []bool{false, true} {
 		if lost {
 			w.dropSlot(t)
+			w.postgres.SQL(t, "COMMENT ON PUBLICATION shop IS NULL") // the checkpoint suffices
 		}
 		p, f, stop := w.withFeed(t)
 		feedtest.Eventually(t, "the feed is current, so that wrapped functions are cached", func() bool { return f.Stats().Current })
@@ -83,6 +84,36 @@ func TestUnlimitedWAL_RefusesOnlyTheFirstSlot(t *testing.T) {
 	w.dropSlot(t)
 	w.postgres.SQL(t, "DROP PUBLICATION shop") // the checkpoint remains
 	mustRefuse(t, w.newFeed(t, w.process(t)), "max_slot_wal_keep_size")
+}
+
+func TestUnlimitedWAL_RecreatesTheSlotAfterAFailoverWithoutACheckpoint(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	const comment = "SELECT obj_description(oid, 'pg_publication') FROM pg_publication"
+	w.postgres.SQL(t, `CREATE PUBLICATION shop FOR TABLE products WITH (publish_via_partition_root); COMMENT ON PUBLICATION shop IS 'Ann''s \ 100%s'`)
+	for range 2 {
+		_, _, stop := w.withLocalFeed(t)
+		stop()
+	}
+	marked := w.postgres.SQL(t, comment)
+	if !strings.HasPrefix(marked, `Ann's \ 100%s`+"\n") || strings.Count(marked, "nearside") != 1 {
+		t.Errorf("the comment is %q", marked)
+	}
+
+	w.postgres = w.postgres.Standby(t, "wal_level=logical")
+	w.postgres.SQL(t, "SELECT pg_promote()")
+	p, _, _ := w.withLocalFeed(t)
+	p.awaitName(t, 1, "old")
+	w.postgres.SQL(t, "UPDATE products SET name = 'new'")
+	p.awaitName(t, 1, "new")
+	if !p.reportsUnlimitedWAL(t) {
+		t.Errorf("Check = %v", p.client.Check(t.Context()))
+	}
+
+	restored := newWorldWith(t, "wal_level=logical")
+	marked = strings.Replace(marked, "system ", "system 1", 1) // test servers are copies of one system
+	restored.postgres.SQL(t, "CREATE PUBLICATION shop FOR TABLE products WITH (publish_via_partition_root); COMMENT ON PUBLICATION shop IS $$"+marked+"$$")
+	mustRefuse(t, restored.newFeed(t, restored.process(t)), "max_slot_wal_keep_size")
 }
 
 func TestUnlimitedWAL_CanBeAllowed(t *testing.T) {

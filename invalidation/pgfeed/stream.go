@@ -32,6 +32,7 @@ func (s *session) stream(ctx context.Context, state slot) error {
 		return err
 	}
 	defer closeConn(conn)
+	_ = s.db.do(ctx, s.markPublication) // the feed works without the mark, and the next stream tries again
 	s.to.Resume()
 	s.late.Store(true) // until follow has read the checkpoint
 	s.reads.Store(true)
