@@ -9,7 +9,7 @@ require (
 	github.com/go-nearside/nearside v0.0.0-20270109144053-27046af739ed
 	github.com/redis/go-redis/v9 v9.24.1
 	github.com/twmb/franz-go v1.22.6
-	github.com/twmb/franz-go/pkg/kadm v1.20.1
+	github.com/twmb/franz-go/pkg/kadm v1.20.2
 	github.com/twmb/franz-go/pkg/kfake v0.0.0-20260918054303-01f206a7e32c
 	github.com/twmb/franz-go/pkg/kmsg v1.15.3
 )
