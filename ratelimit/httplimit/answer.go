@@ -47,8 +47,8 @@ func writeHeaders(header http.Header, decision ratelimit.Result) (names []string
 // response already has gets a number.
 func policyNames(header http.Header, limits []ratelimit.State) []string {
 	var taken []string
-	if earlier := header.Values(policyField); len(earlier) > 0 {
-		policies, _ := httpsfv.UnmarshalList(earlier) // clients ignore a malformed field
+	for _, line := range header.Values(policyField) {
+		policies, _ := httpsfv.UnmarshalList([]string{line}) // clients ignore a malformed field
 		for _, member := range policies {
 			if policy, ok := member.(httpsfv.Item); ok {
 				taken = append(taken, fmt.Sprint(policy.Value))
@@ -141,17 +141,21 @@ func addList(header http.Header, field string, list httpsfv.List) {
 
 // removePolicy removes a policy from the RateLimit headers.
 func removePolicy(header http.Header, name string) {
+	hasName := func(member httpsfv.Member) bool {
+		item, ok := member.(httpsfv.Item)
+		return ok && item.Value == name
+	}
 	for _, field := range []string{policyField, stateField} {
-		list, err := httpsfv.UnmarshalList(header.Values(field))
-		if err != nil {
-			continue
-		}
-		list = slices.DeleteFunc(list, func(member httpsfv.Member) bool {
-			item, ok := member.(httpsfv.Item)
-			return ok && item.Value == name
-		})
+		lines := header.Values(field)
 		header.Del(field)
-		addList(header, field, list)
+		for _, line := range lines {
+			list, err := httpsfv.UnmarshalList([]string{line})
+			if err == nil && slices.ContainsFunc(list, hasName) {
+				addList(header, field, slices.DeleteFunc(list, hasName))
+			} else {
+				header.Add(field, line)
+			}
+		}
 	}
 }
 

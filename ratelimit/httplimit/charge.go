@@ -130,7 +130,7 @@ func (r *receipt) report(header http.Header, decision ratelimit.Result) (names [
 	sameCounter := hook.Of(r.limiter).SameCounter
 	for _, s := range decision.Limits {
 		for c := range r.outer.chargesOf(r.limiter, r.client) {
-			if c.policy != "" && sameCounter(c.limit, s.Limit) {
+			if sameCounter(c.limit, s.Limit) && r.outer.lists(c) {
 				removePolicy(header, c.policy)
 				break
 			}
@@ -145,6 +145,19 @@ func (r *receipt) report(header http.Header, decision ratelimit.Result) (names [
 		}
 	}
 	return names
+}
+
+// lists reports whether a charge is the latest with its name in the headers. Middleware with headers of its own, such as
+// http.TimeoutHandler, lets a later one have the same.
+func (r *receipt) lists(c *charge) bool {
+	for ; r != nil && c.policy != ""; r = r.outer {
+		for i := range r.charges {
+			if r.charges[i].policy == c.policy {
+				return &r.charges[i] == c
+			}
+		}
+	}
+	return false
 }
 
 // serve calls a handler with the receipt in the context.

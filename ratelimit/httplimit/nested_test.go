@@ -232,6 +232,24 @@ func TestHeaders_ListACounterOnce(t *testing.T) {
 	}
 }
 
+func TestHeaders_KeepTheEntriesOfOthers(t *testing.T) {
+	ten := ratelimit.PerHour(10).Fixed().Named("api")
+	l, other := limiterFor(t, nil, "api", ratelimit.Policy{}), limiterFor(t, nil, "other", ratelimit.Policy{})
+	const draft7 = "limit=100, remaining=50, reset=5"
+	w := httptest.NewRecorder()
+	w.Header().Set("RateLimit", draft7)
+	wrap(t, l, limits(ten), wrap(t, l, costing(2, ten), empty)).ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/", nil))
+	if got := w.Header().Values("RateLimit"); len(got) != 2 || got[0] != draft7 || !strings.HasPrefix(got[1], `"api";r=8`) {
+		t.Errorf("beside another format: %q", got)
+	}
+
+	inner := wrap(t, other, limits(ten), wrap(t, l, costing(2, ten), empty))
+	got := send(wrap(t, l, limits(ten), http.TimeoutHandler(inner, time.Minute, ""))).Header().Values("RateLimit")
+	if len(got) != 2 || !strings.HasPrefix(got[0], `"api";r=9`) || !strings.HasPrefix(got[1], `"api-2";r=6`) {
+		t.Errorf("behind a TimeoutHandler: %q", got)
+	}
+}
+
 func TestHeaders_DoNotSuggestAHigherRate(t *testing.T) {
 	hourly := ratelimit.PerHour(5000)
 	for want, state := range map[string]ratelimit.State{
