@@ -36,6 +36,39 @@ func TestChangingCount_WindowStillEnds(t *testing.T) {
 	}
 }
 
+func TestChangingCount_SmallerVersionsDoNotRestoreTheQuota(t *testing.T) {
+	for name, algorithm := range algorithms {
+		inEachStore(t, func(t *testing.T, l *ratelimit.Limiter) {
+			plan := func(count int64) ratelimit.Limit { return algorithm(ratelimit.Per(count, 100*time.Hour).Named("plan")) }
+			allow(t, l, "id", 100, plan(100))
+			for count := range int64(40) {
+				time.Sleep(time.Second)
+				if _, err := l.Peek(t.Context(), "id", plan(1+count)); err != nil {
+					t.Fatal(err)
+				}
+			}
+			if r := allow(t, l, "id", 1, plan(100)); r.Allowed {
+				t.Errorf("%s: %+v", name, r)
+			}
+		})
+	}
+}
+
+func TestUnnamedLimit_IgnoresOtherCalendarPeriods(t *testing.T) {
+	inEachStore(t, func(t *testing.T, l *ratelimit.Limiter) {
+		for count := range int64(40) {
+			allow(t, l, "id", 5, ratelimit.PerCalendarDay(1000+count, time.UTC))
+		}
+		if r := allow(t, l, "id", 1, ratelimit.PerCalendarHour(50, time.UTC)); r.Remaining != 49 {
+			t.Errorf("an hourly limit: %+v", r)
+		}
+		time.Sleep(24 * time.Hour)
+		if r := allow(t, l, "id", 1, ratelimit.PerCalendarDay(50, time.UTC)); r.Remaining != 49 {
+			t.Errorf("the next day: %+v", r)
+		}
+	})
+}
+
 // algorithms convert a token bucket to each kind of limit that can have any period.
 var algorithms = map[string]func(ratelimit.Limit) ratelimit.Limit{
 	"bucket": func(l ratelimit.Limit) ratelimit.Limit { return l },

@@ -50,7 +50,7 @@ func PerHour(count int64) Limit { return Per(count, time.Hour) }
 // Burst returns the limit with a different bucket capacity.
 func (l Limit) Burst(capacity int64) Limit { l.Capacity = capacity; return l }
 
-// Named returns the limit with a name.
+// Named returns the limit with a name, under which its usage carries over when its numbers change.
 func (l Limit) Named(name string) Limit { l.Name = name; return l }
 
 // Fixed returns the limit as a fixed window.

@@ -40,7 +40,7 @@ func TestFailLocal_ChangingCalendarQuota(t *testing.T) {
 			for i := range int64(200) {
 				last = decideLocally(t, m, PerCalendarDay(250-i, time.UTC))
 			}
-			if n := len(m.identities.byKey["id"].usages); last.result.Allowed || n > maxUnnamed+maxVersions {
+			if n := len(m.identities.byKey["id"].usages); last.result.Allowed || n > maxUnnamed+maxVersions+1 {
 				t.Errorf("day %d: allowed %v, %d entries", day, last.result.Allowed, n)
 			}
 			time.Sleep(25 * time.Hour)

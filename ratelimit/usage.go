@@ -50,7 +50,7 @@ func (u *usage) advance(now time.Time) {
 	switch passed := now.Sub(u.at); {
 	case l.Calendar.unit != "":
 		u.at = now
-		if now.After(u.end()) {
+		if !now.Before(u.end()) {
 			u.used = 0
 		}
 	case l.StrictWindow:

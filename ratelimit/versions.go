@@ -11,7 +11,7 @@ import (
 // state.lua.
 
 const (
-	maxVersions = 16          // of one limit
+	maxVersions = 16          // of one limit, beside its fullest
 	clockSkew   = time.Minute // between periods that were computed from one deadline
 )
 
@@ -56,11 +56,7 @@ func (id *identity) usage(l Limit, b bucket, now time.Time) *usage {
 // unnamedGroup returns the group of a new unnamed limit, and its initial use. Many of one kind are one limit with changing
 // numbers, so further ones share a group, which starts with their total.
 func (id *identity) unnamedGroup(b bucket, now time.Time) (group bucket, initial float64) {
-	shared := bucket{slot: noName, kind: b.kind}
-	if b.kind == kindCalendar {
-		shared.n = b.n
-		shared.u = b.u
-	}
+	shared := sharedGroup(b)
 	separate := 0
 	for _, u := range id.usages {
 		u.advance(now)
@@ -68,7 +64,7 @@ func (id *identity) unnamedGroup(b bucket, now time.Time) (group bucket, initial
 		case u.used == 0:
 		case u.group == shared:
 			return shared, 0
-		case u.group == u.version && u.version.kind == b.kind:
+		case u.group == u.version && sharedGroup(u.version) == shared:
 			separate++
 			initial += u.used
 		}
@@ -77,6 +73,14 @@ func (id *identity) unnamedGroup(b bucket, now time.Time) (group bucket, initial
 		return b, 0
 	}
 	return shared, initial
+}
+
+// sharedGroup returns the group for the unnamed limits of one kind, or of one calendar period.
+func sharedGroup(b bucket) bucket {
+	if b.kind == kindCalendar {
+		return bucket{slot: noName, kind: b.kind, n: b.n, u: b.u}
+	}
+	return bucket{slot: noName, kind: b.kind}
 }
 
 // carryOver charges a new version with the recent requests of another.
@@ -119,11 +123,15 @@ func (u *usage) requests() []logged {
 	return []logged{{u.seen, u.seen, u.used}}
 }
 
+func indexOfGroup(named []*usage, u *usage) int {
+	return slices.IndexFunc(named, func(n *usage) bool { return n.group == u.group })
+}
+
 // versionsOf returns every version of some usages, each with the index of the one that it belongs to.
 func (id *identity) versionsOf(named []*usage, now time.Time) iter.Seq2[int, *usage] {
 	return func(yield func(int, *usage) bool) {
 		for _, u := range id.usages {
-			i := slices.IndexFunc(named, func(n *usage) bool { return n.group == u.group })
+			i := indexOfGroup(named, u)
 			if i < 0 {
 				continue
 			}
@@ -159,7 +167,8 @@ func (id *identity) finish(named []*usage, now time.Time) {
 	}
 	var obsolete []*usage
 	for i, u := range id.usages {
-		if !id.needs(i, now) {
+		affected := u.used == 0 || indexOfGroup(named, u) >= 0
+		if affected && !id.needs(i, now) {
 			obsolete = append(obsolete, u)
 		}
 	}
@@ -173,10 +182,12 @@ func (id *identity) needs(index int, now time.Time) bool {
 	idle := now.Sub(u.seen)
 	needed := u.used > 0 && idle <= u.memory()
 	newer := 0
+	fullest := true
 	for i, other := range id.usages {
-		if other.group != u.group {
+		if other == u || other.group != u.group {
 			continue
 		}
+		fullest = fullest && u.used > other.used
 		if other.seen.After(u.seen) || other.seen.Equal(u.seen) && i > index {
 			newer++
 		}
@@ -185,5 +196,5 @@ func (id *identity) needs(index int, now time.Time) bool {
 	}
 	hasShare := now.Sub(u.share.counted).Seconds() < horizon(u.limit)
 	latest := newer == 0 && (u.used > 0 || hasShare) // an overdrawn bucket outlasts its memory
-	return latest || needed && newer < maxVersions
+	return latest || needed && (newer < maxVersions || fullest)
 }

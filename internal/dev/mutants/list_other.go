@@ -193,6 +193,11 @@ var otherMutants = []mutant{
 		test:  "TestNested_ChargesEachRequestOfABatch$", in: "./ratelimit/httplimit",
 	},
 	{
+		name:  "a limit in memory charges only its current version",
+		edits: []edit{{"ratelimit/local.go", "u.chargeUpTo(u.capacity(), costs[i], now)", "continue"}},
+		test:  "TestNewLocal_ChangesLimitsLikeRedis_Long$", in: "./ratelimit",
+	},
+	{
 		name:  "a trimmed stream reports no gap",
 		edits: []edit{{"invalidation/streamfeed/lua/read.lua", "removed > group['entries-read'] or ", ""}},
 		test:  "TestGap_InvalidatesAll$", in: "./invalidation/streamfeed",
