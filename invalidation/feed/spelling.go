@@ -1,9 +1,11 @@
 package feed
 
 import (
+	"encoding/hex"
 	"fmt"
 	"reflect"
 	"slices"
+	"strings"
 	"uuid"
 )
 
@@ -14,52 +16,55 @@ func (e *spellingError) Error() string {
 	return fmt.Sprintf("the rule reads the column %q, whose type or collation lets the database find one value under several spellings", e.column)
 }
 
-const spellingRemedy = "set Hooks.Normalize of the cache, so that they share an entry; see 'Several spellings of one key' in docs/keys.md"
+const spellingRemedy = "set Hooks.Normalize of the cache, so that they share an entry, or let it return its argument if the key does not contain the column; " +
+	"see 'Several spellings of one key' in docs/keys.md"
 
-// checkSpelling returns an error if a function has read an inexact column of the row, unless it has parsed that into a UUID
-// of its key.
+// checkSpelling returns an error if a function has read an inexact column of the row. A UUID is unmistakable, so it counts only
+// if its text is in the key.
 func (r Row) checkSpelling(read, inexact []string, key any) error {
-	parsed := appendUUIDs(nil, reflect.ValueOf(key))
-	for _, column := range inexact {
-		if r.index(read, column) < 0 {
+	for _, column := range read {
+		if r.index(inexact, column) < 0 {
 			continue
 		}
 		text, known := r.Lookup(column)
 		id, err := uuid.Parse(text)
-		field := slices.Index(parsed, id)
-		switch {
-		case !known: // NULL has no spelling
-		case err == nil && field >= 0:
-			parsed = slices.Delete(parsed, field, field+1)
-		default:
+		if known && (err != nil || r.keepsText(id, read, inexact, key)) {
 			return &spellingError{column}
 		}
 	}
 	return nil
 }
 
-// appendUUIDs appends the parts of a key that are arrays of 16 bytes.
-func appendUUIDs(ids []uuid.UUID, key reflect.Value) []uuid.UUID {
+// keepsText reports whether a key has a UUID as text, which no exact column has supplied, as a path might.
+func (r Row) keepsText(id uuid.UUID, read, inexact []string, key any) bool {
+	digits := hex.EncodeToString(id[:])
+	mentions := func(text string) bool {
+		return strings.Contains(strings.ToLower(strings.ReplaceAll(text, "-", "")), digits)
+	}
+	supplies := func(column string) bool {
+		text, _ := r.Lookup(column)
+		return r.index(inexact, column) < 0 && mentions(text)
+	}
+	return slices.ContainsFunc(appendTexts(nil, reflect.ValueOf(key)), mentions) && !slices.ContainsFunc(read, supplies)
+}
+
+// appendTexts appends the strings of a key.
+func appendTexts(texts []string, key reflect.Value) []string {
 	switch key.Kind() {
+	case reflect.String:
+		return append(texts, key.String())
 	case reflect.Interface:
-		return appendUUIDs(ids, key.Elem())
+		return appendTexts(texts, key.Elem())
 	case reflect.Struct:
 		for _, field := range key.Fields() {
-			ids = appendUUIDs(ids, field)
+			texts = appendTexts(texts, field)
 		}
 	case reflect.Array:
-		var id uuid.UUID
-		if key.Len() == len(id) && key.Type().Elem().Kind() == reflect.Uint8 {
-			for i := range id {
-				id[i] = byte(key.Index(i).Uint())
-			}
-			return append(ids, id)
-		}
 		for i := range key.Len() {
-			ids = appendUUIDs(ids, key.Index(i))
+			texts = appendTexts(texts, key.Index(i))
 		}
 	}
-	return ids
+	return texts
 }
 
 // hasText reports whether a type of keys can contain a string.
@@ -77,27 +82,22 @@ func hasText(t reflect.Type) bool {
 type probe struct {
 	row  Row
 	read []string
-	key  any
+	key  any // nil if it has failed
 }
 
 // probe calls the rule's function with values that most functions can parse, so that they read on. sent has the names of the
 // columns that are in the rows.
 func (r *rule) probe(columns []Column, sent Row) probe {
 	p := probe{row: sent}
-	var uuids []string
 	for i, c := range columns {
 		switch {
 		case c.Omitted:
 		case c.Type == "uuid":
-			uuids = append(uuids, c.Name)
 			p.row.values = append(p.row.values, fmt.Appendf(nil, "ffffffff-ffff-4fff-bfff-%012x", i))
 		default:
 			p.row.values = append(p.row.values, []byte("1"))
 		}
 	}
 	p.read, p.key, _ = r.reads(p.row)
-	if p.key == nil { // only real rows can show which of these it parses
-		p.read = slices.DeleteFunc(p.read, func(name string) bool { return sent.index(uuids, name) >= 0 })
-	}
 	return p
 }

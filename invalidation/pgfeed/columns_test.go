@@ -80,6 +80,7 @@ func TestKeys_RefusesAnInexactColumnWithoutNormalize(t *testing.T) {
 	}
 	mustRefuse(t, withText("slug"), `"slug"`)
 	mustRefuse(t, withText("device"), `"device"`)
+	mustRefuse(t, withText("token"), `"token"`)
 	exact := withText("title")
 	feedtest.Run(t, exact)
 	reads(t, exact)
@@ -93,11 +94,14 @@ func TestKeys_ChecksEachUUIDOfARow(t *testing.T) {
 		Text  string
 	}
 	for _, c := range []struct {
-		column, device string
+		column, update string
 		whole          bool
-	}{{"title", "device", false}, {"device", "device", true}, {"device", "token", true}, {"device", "NULL", false}} {
+	}{
+		{"title", "id = id", false}, {"title", "title = 'files/' || token", false},
+		{"device", "id = id", true}, {"device", "device = token", true}, {"device", "device = NULL", false},
+	} {
 		w := newWorld(t)
-		w.postgres.SQL(t, topicsSchema+"; UPDATE topics SET device = "+c.device)
+		w.postgres.SQL(t, topicsSchema+"; UPDATE topics SET "+c.update)
 		p := w.process(t)
 		composite, err := cache.New[key, string](p.client, "composite", nil, cache.Policy{TTL: time.Hour})
 		if err != nil {
@@ -106,6 +110,7 @@ func TestKeys_ChecksEachUUIDOfARow(t *testing.T) {
 		f := w.feed(t, slog.DiscardHandler)
 		pgfeed.Keys(f, "topics", composite, func(r pgfeed.Row) (k key, err error) {
 			token, _ := r.Lookup("token")
+			r.Lookup("device") // as a filter would
 			k.Text, _ = r.Lookup(c.column)
 			if id, _ := r.Int64("id"); id != 7 {
 				return k, feed.ErrSkip
@@ -116,7 +121,7 @@ func TestKeys_ChecksEachUUIDOfARow(t *testing.T) {
 		feedtest.Run(t, f)
 		awaitCaughtUp(t, f)
 		before := f.Stats().Whole
-		w.postgres.SQL(t, "UPDATE topics SET title = 'new'")
+		w.postgres.SQL(t, "UPDATE topics SET exact = 'new'")
 		if err := f.Sync(t.Context()); err != nil {
 			t.Fatal(err)
 		}
