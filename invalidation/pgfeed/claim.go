@@ -52,6 +52,9 @@ func (s *source) claimSlot(ctx context.Context, conn *pgx.Conn, to *feed.Sink) (
 	if needsMark {
 		err = conn.QueryRow(ctx, `SELECT EXISTS (SELECT FROM pg_publication WHERE pubname = $1 AND `+isMarked+`)`, s.slot).Scan(&followed)
 	}
+	if code(err) == insufficientPrivilege { // for pg_control_system, so there is no mark
+		err = nil
+	}
 	switch {
 	case followed || err != nil:
 		return nil, err
@@ -74,5 +77,6 @@ func (s *source) markPublication(ctx context.Context, conn *pgx.Conn) error {
 	} else if err != nil {
 		return err
 	}
-	return execDDL(ctx, conn, "SET LOCAL synchronous_commit = local; "+statement)
+	// Neither a missing standby nor an event trigger may hold up the feed.
+	return execDDL(ctx, conn, "SET LOCAL synchronous_commit = local; SET LOCAL statement_timeout = '2s'; "+statement)
 }

@@ -116,6 +116,22 @@ func TestUnlimitedWAL_RecreatesTheSlotAfterAFailoverWithoutACheckpoint(t *testin
 	mustRefuse(t, restored.newFeed(t, restored.process(t)), "max_slot_wal_keep_size")
 }
 
+func TestFeed_WorksWithoutTheMark(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.postgres.SQL(t, `CREATE FUNCTION hang() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_sleep(60); END';
+		CREATE EVENT TRIGGER hang ON ddl_command_start WHEN TAG IN ('COMMENT') EXECUTE FUNCTION hang()`)
+	p, _, _ := w.withLocalFeed(t)
+	p.awaitName(t, 1, "old")
+	w.postgres.SQL(t, "UPDATE products SET name = 'new'")
+	p.awaitName(t, 1, "new")
+
+	w = newWorldWith(t, "wal_level=logical")
+	w.postgres.SQL(t, `CREATE ROLE feed LOGIN REPLICATION; REVOKE EXECUTE ON FUNCTION pg_control_system FROM PUBLIC;
+		CREATE PUBLICATION shop FOR TABLE products WITH (publish_via_partition_root)`)
+	w.process(t).refuses(t, strings.Replace(w.postgres.URL, "postgres@", "feed@", 1), "products", "max_slot_wal_keep_size")
+}
+
 func TestUnlimitedWAL_CanBeAllowed(t *testing.T) {
 	t.Parallel()
 	w := newWorldWith(t, "wal_level=logical")

@@ -145,7 +145,7 @@ func (r *reader) catchUp(ctx context.Context, late []string) error {
 		}
 		if over := oldest >= since; first || over {
 			batch := r.to.Batch()
-			batch.All("the feed did not follow the table until now, Redis lost the checkpoint, the table's definition changed, or PostgreSQL restarted or crashed", late...)
+			batch.All("the feed did not follow the table until now, Redis lost the checkpoint, the table's definition changed, the slot was lost, or PostgreSQL restarted or crashed", late...)
 			if err := batch.Invalidate(ctx); err != nil {
 				return err
 			}
