@@ -48,7 +48,10 @@ func (m *planModel) check(limit ratelimit.Limit, cost int64, got ratelimit.Resul
 		least = limit.Count - m.admittedSince(now.Add(-memory))
 	}
 	if limit.StrictWindow {
-		windowStart := now.Add(-limit.Period + time.Nanosecond) // a request leaves at the end of its period, as in strict_test.go
+		windowStart := now.Add(-limit.Period)
+		if got.Source == ratelimit.SourceLocal { // a request leaves exactly at the end of its period
+			windowStart = windowStart.Add(time.Nanosecond)
+		}
 		most -= min(m.admittedSince(windowStart), m.admittedSince(m.changed))
 	} else if got.Allowed {
 		most -= cost
