@@ -9,13 +9,11 @@ import (
 	"github.com/go-nearside/nearside/ratelimit"
 )
 
-func inRedis(t *testing.T, test func(*testing.T, *ratelimit.Limiter)) {
-	synctest.Test(t, func(t *testing.T) { test(t, newLimiter(t, dialFake(t), ample)) })
-}
-
 // inEachStore runs a test in fake time with a limiter that counts in Redis, and with one that counts in memory.
 func inEachStore(t *testing.T, test func(*testing.T, *ratelimit.Limiter)) {
-	t.Run("Redis", func(t *testing.T) { inRedis(t, test) })
+	t.Run("Redis", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) { test(t, newLimiter(t, dialFake(t), ample)) })
+	})
 	t.Run("memory", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) { test(t, newLocal(t, ratelimit.Options{})) })
 	})
@@ -218,11 +216,7 @@ func TestSettle_AfterTheLimitChanged(t *testing.T) {
 		},
 	} {
 		for _, actual := range []int64{10, 80} {
-			stores := inEachStore
-			if name == "deadline" { // in memory, an unnamed limit is identified only by its numbers
-				stores = inRedis
-			}
-			stores(t, func(t *testing.T, l *ratelimit.Limiter) {
+			inEachStore(t, func(t *testing.T, l *ratelimit.Limiter) {
 				end := time.Now().Add(time.Hour + time.Microsecond)
 				var results []ratelimit.Result
 				for call, cost := range []int64{1, 50, 1} {
@@ -249,4 +243,108 @@ func TestAllow_RestoresTheTTL(t *testing.T) {
 			t.Errorf("%s: the TTL is %v", id, ttl)
 		}
 	}
+}
+
+func peek(t *testing.T, l *ratelimit.Limiter, limit ratelimit.Limit) ratelimit.Result {
+	t.Helper()
+	r, err := l.Peek(t.Context(), "id", limit)
+	if err != nil || r.Err != nil {
+		t.Fatalf("%v, %v", err, r.Err)
+	}
+	return r
+}
+
+func settle(t *testing.T, l *ratelimit.Limiter, actual int64, limit ratelimit.Limit) {
+	t.Helper()
+	if err := l.Settle(t.Context(), allow(t, l, "id", 1, limit), actual); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestOverdraft_OutlastsOtherVersions(t *testing.T) {
+	plan := ratelimit.PerHour(100).Named("plan")
+	for name, algorithm := range algorithms {
+		for _, versions := range []int64{1, 20} {
+			for pause, want := range map[time.Duration]int64{2 * time.Hour: 0, 270 * time.Minute: 50, 5 * time.Hour: 100} {
+				inEachStore(t, func(t *testing.T, l *ratelimit.Limiter) {
+					settle(t, l, 500, plan)
+					time.Sleep(pause)
+					for count := range versions {
+						peek(t, l, algorithm(ratelimit.PerHour(5+count).Named("plan")))
+						time.Sleep(time.Millisecond)
+					}
+					if got := peek(t, l, plan).Remaining; got != want {
+						t.Errorf("%d %s versions after %v: %d remaining, want %d", versions, name, pause, got, want)
+					}
+				})
+			}
+		}
+	}
+}
+
+// TestOverdraft_CarriesOverOnce checks an upgrade. The call with another limit rewrites the identity's state in between.
+func TestOverdraft_CarriesOverOnce(t *testing.T) {
+	for name, algorithm := range algorithms {
+		inEachStore(t, func(t *testing.T, l *ratelimit.Limiter) {
+			settle(t, l, 1000, ratelimit.PerHour(100).Named("plan"))
+			upgraded := algorithm(ratelimit.PerHour(200).Named("plan"))
+			if r := allow(t, l, "id", 1, upgraded); r.Allowed {
+				t.Errorf("%s: %+v", name, r)
+			}
+			for call := range 5 {
+				time.Sleep(2 * time.Hour)
+				allow(t, l, "id", 1, ratelimit.PerMinute(100))
+				if r := allow(t, l, "id", 1, upgraded); r.Remaining != 199 {
+					t.Errorf("%s: call %d: %+v", name, call, r)
+				}
+			}
+		})
+	}
+}
+
+func TestSettle_OverdrawsOnlyItsOwnVersion(t *testing.T) {
+	inEachStore(t, func(t *testing.T, l *ratelimit.Limiter) {
+		small := ratelimit.PerHour(10).Named("plan")
+		allow(t, l, "id", 1, small)
+		settle(t, l, 500, ratelimit.PerHour(1000).Named("plan"))
+		if r := peek(t, l, small); r.Allowed || r.RetryAfter != 6*time.Minute {
+			t.Errorf("after a downgrade: %+v", r)
+		}
+	})
+}
+
+func TestUnnamedLimit_UntilADeadline(t *testing.T) {
+	inEachStore(t, func(t *testing.T, l *ratelimit.Limiter) {
+		end := time.Now().Add(time.Hour + time.Microsecond)
+		for window := range 2 {
+			for call := range 6 {
+				r := allow(t, l, "id", 1, ratelimit.Per(3, time.Until(end)).Fixed())
+				if r.Allowed != (call < 3) || r.ResetAfter != time.Until(end) {
+					t.Errorf("window %d, call %d: %+v", window, call, r)
+				}
+				time.Sleep(11 * time.Minute)
+			}
+			end = end.Add(70 * time.Minute)
+		}
+	})
+}
+
+func TestUnnamedLimit_UntilADeadlineDuringAnOutage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		rdb, end := dialFake(t), time.Now().Add(time.Hour+time.Microsecond)
+		l := newLimiter(t, rdb, ratelimit.Options{})
+		limit := func() ratelimit.Limit { return ratelimit.Per(3, time.Until(end)).Fixed() }
+		for range 2 {
+			allow(t, l, "id", 1, limit())
+			time.Sleep(10 * time.Minute)
+		}
+		rdb.Close()
+		for call := range 3 {
+			r, err := l.Allow(t.Context(), "id", limit())
+			if err != nil || r.Source != ratelimit.SourceLocal || r.Allowed != (call == 0) || r.ResetAfter != time.Until(end) {
+				t.Errorf("call %d: %+v, %v", call, r, err)
+			}
+			time.Sleep(10 * time.Minute)
+		}
+	})
 }

@@ -2,6 +2,7 @@ package ratelimit
 
 import (
 	"math"
+	"slices"
 	"sync"
 	"time"
 )
@@ -62,7 +63,7 @@ const rounding = 1e-9
 // usagesOf appends the usage of each limit of a call.
 func (id *identity) usagesOf(named []*usage, c *call, now time.Time) []*usage {
 	for i, l := range c.limits {
-		named = append(named, id.usage(l, c.buckets[i], now))
+		named = append(named, id.usage(l, c.buckets[i], c.answered, now))
 	}
 	return named
 }
@@ -99,7 +100,7 @@ func (m *localLimits) learn(c *call, now time.Time) {
 		used := float64(s.Limit.capacity() - s.Remaining)
 		at := now
 		if s.Limit.window() && used > 0 {
-			at = now.Add(min(0, s.ResetAfter-s.Limit.Period)) // a strict window lasts one step longer than its period
+			at = now.Add(min(0, s.ResetAfter-u.limit.Period)) // a strict window lasts one step longer than its period
 		}
 		if charged && c.waits {
 			u.share.count(s.Limit, float64(c.cost), now)
@@ -167,7 +168,7 @@ func (m *localLimits) settle(c *call, difference int64, now time.Time) {
 		switch {
 		case cost < 0:
 			u.refund(-cost, c.answered, now)
-		case u.limit.window():
+		case u.limit.window() || !slices.Contains(named, u):
 			u.chargeUpTo(u.capacity(), cost, now)
 		default:
 			u.chargeUpTo(10*u.capacity(), cost, now)

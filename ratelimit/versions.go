@@ -2,7 +2,6 @@ package ratelimit
 
 import (
 	"iter"
-	"math"
 	"slices"
 	"time"
 )
@@ -11,15 +10,18 @@ import (
 // state.lua.
 
 const (
-	maxVersions = 16          // of one limit, beside its fullest
-	clockSkew   = time.Minute // between periods that were computed from one deadline
+	maxVersions  = 16              // of one limit, beside its fullest
+	deadlineSkew = 5 * time.Second // like clockSkew, for unnamed limits, which may well be different ones
 )
 
-// usage returns the current usage of a limit, which it adds if necessary.
-func (id *identity) usage(l Limit, b bucket, now time.Time) *usage {
+// usage returns the current usage of a limit, which it adds if necessary. called is when the limit was first passed to the limiter.
+func (id *identity) usage(l Limit, b bucket, called, now time.Time) *usage {
 	group := b.group()
 	var initial float64
 	u := id.find(group, b)
+	if u == nil && b.slot == noName && b.kind == kindWindow {
+		u = id.findSameDeadline(l, called, now)
+	}
 	if u == nil && b.slot == noName {
 		group, initial = id.unnamedGroup(b, now)
 		u = id.find(group, b)
@@ -29,20 +31,25 @@ func (id *identity) usage(l Limit, b bucket, now time.Time) *usage {
 		return u
 	}
 
+	for _, old := range id.usages {
+		old.advance(now)
+	}
 	blank := usage{group: group, version: b, limit: l, at: now, seen: now}
 	fullest := blank
 	fullest.chargeUpTo(blank.capacity(), initial, now)
+	hasDeadline := id.hasDeadline(&blank, now)
+	var source *usage
 	var share shareEstimate
 	for _, old := range id.usages {
 		if old.group != group {
 			continue
 		}
-		old.advance(now)
 		carried := blank
-		carried.carryOver(old, now)
-		lastsLonger := carried.used == fullest.used && carried.at.After(fullest.at)
-		if carried.used > fullest.used || lastsLonger {
+		carried.carryOver(old, hasDeadline && blank.sameDeadline(old, now), now)
+		betterSource := carried.used == fullest.used && source != nil && blank.prefers(old, source)
+		if carried.used > fullest.used || betterSource {
 			fullest = carried
+			source = old
 		}
 		if old.share.counted.After(share.counted) {
 			share = old.share
@@ -51,6 +58,24 @@ func (id *identity) usage(l Limit, b bucket, now time.Time) *usage {
 	fullest.share = share
 	fullest.advance(now)
 	return id.add(fullest)
+}
+
+// findSameDeadline returns the usage of an unnamed fixed window whose period was computed from a deadline, as with time.Until, or nil.
+func (id *identity) findSameDeadline(l Limit, called, now time.Time) *usage {
+	for _, u := range id.usages {
+		alike := u.group == u.version && u.version.slot == noName && u.version.kind == kindWindow && u.limit.Count == l.Count
+		if !alike {
+			continue
+		}
+		u.advance(now)
+		fractional := u.limit.Period.Microseconds()%1000 != 0 || l.Period.Microseconds()%1000 != 0
+		computed := fractional && u.limit.Period > 2*deadlineSkew
+		apart := u.at.Add(u.limit.Period).Sub(called.Add(l.Period)).Abs()
+		if u.used > 0 && computed && apart < deadlineSkew {
+			return u
+		}
+	}
+	return nil
 }
 
 // unnamedGroup returns the group of a new unnamed limit, and its initial use. Many of one kind are one limit with changing
@@ -81,46 +106,6 @@ func sharedGroup(b bucket) bucket {
 		return bucket{slot: noName, kind: b.kind, n: b.n, u: b.u}
 	}
 	return bucket{slot: noName, kind: b.kind}
-}
-
-// carryOver charges a new version with the recent requests of another.
-func (u *usage) carryOver(old *usage, now time.Time) {
-	period := u.limit.Period
-	for _, part := range old.requests() {
-		if !u.limit.window() {
-			room := u.capacity()
-			if u.memory() < old.memory() {
-				room -= refill(u.limit, now.Sub(part.last))
-			}
-			u.chargeUpTo(room, part.cost, now)
-			continue
-		}
-
-		date := part.last
-		dateForSameEnd := date.Add(old.limit.Period - period)
-		sameDeadline := old.limit.window() && now.Sub(dateForSameEnd).Abs() <= min(period, clockSkew)
-		if sameDeadline && dateForSameEnd.After(date) {
-			date = slices.MinFunc([]time.Time{dateForSameEnd, now}, time.Time.Compare)
-		}
-		if part.cost == 0 || now.Sub(date) >= period {
-			continue
-		}
-		u.chargeUpTo(u.capacity(), math.Ceil(part.cost-rounding), date)
-		if date.Before(u.at) {
-			u.at = date
-		}
-	}
-}
-
-// requests returns the use that counts, oldest first. That of a fixed window is dated at its start, and that of a bucket at its last call.
-func (u *usage) requests() []logged {
-	switch {
-	case u.limit.StrictWindow:
-		return u.log
-	case u.limit.FixedWindow:
-		return []logged{{u.at, u.at, u.used}}
-	}
-	return []logged{{u.seen, u.seen, u.used}}
 }
 
 func indexOfGroup(named []*usage, u *usage) int {
@@ -175,8 +160,8 @@ func (id *identity) finish(named []*usage, now time.Time) {
 	id.usages = slices.DeleteFunc(id.usages, func(u *usage) bool { return slices.Contains(obsolete, u) })
 }
 
-// needs reports whether a usage must be kept. While a version with a longer memory is in use, that memory applies, because
-// its use would otherwise be carried over again.
+// needs reports whether a usage must be kept. It is while the use of another version outlasts it, because that would be
+// carried over again.
 func (id *identity) needs(index int, now time.Time) bool {
 	u := id.usages[index]
 	idle := now.Sub(u.seen)
@@ -187,14 +172,14 @@ func (id *identity) needs(index int, now time.Time) bool {
 		if other == u || other.group != u.group {
 			continue
 		}
-		fullest = fullest && u.used > other.used
+		fullest = fullest && u.isFuller(other)
 		if other.seen.After(u.seen) || other.seen.Equal(u.seen) && i > index {
 			newer++
 		}
 		outlasts := other.used > 0 && other.memory() > u.memory() && idle <= other.memory()
-		needed = needed || outlasts
+		needed = needed || outlasts || other.used > other.capacity()
 	}
 	hasShare := now.Sub(u.share.counted).Seconds() < horizon(u.limit)
-	latest := newer == 0 && (u.used > 0 || hasShare) // an overdrawn bucket outlasts its memory
+	latest := newer == 0 && (u.used > 0 || hasShare)
 	return latest || needed && (newer < maxVersions || fullest)
 }

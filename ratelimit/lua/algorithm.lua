@@ -2,7 +2,7 @@
 -- server's clock. All numbers are integers below 2^53.
 --
 --   e.now   the current time          e.at    when the debt was last updated, or the start of a fixed window
---   e.each  the debt of one request   e.seen  when a call last named the limit
+--   e.each  the debt of one request   e.seen  when a call last named the limit, or it was last overdrawn
 --
 -- bucket.lua, window.lua, strict.lua and calendar.lua each return an algorithm, which is a table of these functions:
 --
@@ -12,7 +12,7 @@
 --   refund(e, owed, chargedAt, level)   removes the part of a charge that still counts
 --   memory(e)                           returns the microseconds after which the entry has forgotten the call that last named it
 --   requests(e)                         returns {time in microseconds, count} for the requests that count, oldest first
---   carryOver(e, old)                   charges a new entry with the recent requests of another version; returns the age of the oldest
+--   carryOver(e, old, sameDeadline)     charges a new entry with the recent requests of another version
 --   describe(e, cost, answer)           appends its times to the result of decide
 --   lifetime(e, idle)                   returns the microseconds for which it must be stored
 --
@@ -28,16 +28,35 @@ local function timeLeft(e, age) return (e.now - age + e.length) * e.unit - now e
 
 local function addDebt(e, owed) e.debt = min(e.debt + owed, max(e.debt, e.capacity)) end
 
--- The function carryOver of a window. If a request would have left the old window about when the new period ends, both periods
--- were computed from one deadline, and the request keeps that end.
-local function carryIntoWindow(e, old)
-  local period, oldest = e.length * e.unit, 0
+-- Returns when the oldest request of an entry with a debt stops counting, in microseconds.
+local function firstEnd(e) return e.algorithm.requests(e)[1][1] + e.algorithm.memory(e) end
+
+-- Reports whether one version is a better record than another: it has more requests, or they count longer. Carrying over rounds dates
+-- down, so a copy does not replace its original, and the errors of repeated changes do not add up.
+local function isFuller(a, b)
+  local more = a.debt / a.each - b.debt / b.each
+  if more ~= 0 or a.debt == 0 then return more > 0 end
+  local later = firstEnd(a) - firstEnd(b)
+  return later > 0 or later == 0 and a.algorithm.memory(a) > b.algorithm.memory(b)
+end
+
+-- Compares the end of a period of old that starts at a time with that of a period of e that starts now. Returns -1, 1, or 0 if clocks
+-- and steps can explain the difference.
+local function compareEnds(e, old, time)
+  local period = e.length * e.unit
+  local later = time + old.length * old.unit - (now + period)
+  if math.abs(later) <= min(period, SKEW * 1e6) + old.unit then return 0 end
+  return later > 0 and 1 or -1
+end
+
+-- The function carryOver of a window, which returns the age of the oldest request. Those that would have counted until a common deadline keep their end.
+local function carryIntoWindow(e, old, sameDeadline)
+  local oldest = 0
   for _, request in ipairs(old.algorithm.requests(old)) do
     local time, count = request[1], request[2]
     local date = floor(time / e.unit)
-    local ends = old.length and time + old.length * old.unit
-    local sameEnd = ends and math.abs(now + period - ends) <= min(period, SKEW * 1e6) + old.unit
-    if sameEnd then date = max(date, ceil((ends - period) / e.unit)) end
+    local keepsEnd = sameDeadline and compareEnds(e, old, time) >= 0
+    if keepsEnd then date = max(date, floor((time + old.length * old.unit) / e.unit) - e.length) end
 
     local age = max(0, e.now - date)
     if age < e.length then

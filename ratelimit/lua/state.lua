@@ -46,24 +46,30 @@ local function parseState(stored)
   return state
 end
 
+local function isFullest(entries, e)
+  for _, other in pairs(entries) do
+    if other.group == e.group and other ~= e and not isFuller(e, other) then return false end
+  end
+  return true
+end
+
 -- An entry is dropped when its debt is gone, when no call has named it for a full refill, or when its group has enough newer versions
 -- and one that is as full.
--- While a version with a longer memory has a debt, that memory applies, because a dropped entry would be carried over again.
+-- It is kept while the debt of another version outlasts it, because that would be carried over again.
 local function mustKeep(entries, id, e, idle)
   local MAX_VERSIONS = 16
-  local memory, newer, fullest = e.algorithm.memory(e), 0, true
+  local memory, newer = e.algorithm.memory(e), 0
   local needed = e.debt > 0 and idle <= memory
   for otherID, other in pairs(e.unnamed and {} or entries) do
     if other.group == e.group and other ~= e then
       local ahead = other.seen * other.unit - e.seen * e.unit
       if not e.index and (ahead > 0 or ahead == 0 and otherID > id) then newer = newer + 1 end
-      fullest = fullest and e.debt / e.each > other.debt / other.each
       local otherMemory = other.algorithm.memory(other)
-      needed = needed or other.debt > 0 and otherMemory > memory and idle <= otherMemory
+      needed = needed or other.debt > 0 and otherMemory > memory and idle <= otherMemory or other.debt > other.capacity
     end
   end
-  local overdrawn = e.kind == KIND_BUCKET and e.debt > 0 and newer == 0 -- an overdraft takes longer
-  return (needed or overdrawn) and (newer < MAX_VERSIONS or fullest)
+  local latestBucket = e.kind == KIND_BUCKET and e.debt > 0 and newer == 0 -- its stored seen may predate an overdraft
+  return (needed or latestBucket) and (newer < MAX_VERSIONS or isFullest(entries, e))
 end
 
 -- Returns the text of a state, which is '' if nothing is left, and the microseconds for which it must be stored.

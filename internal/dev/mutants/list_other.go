@@ -54,7 +54,7 @@ var otherMutants = []mutant{
 	},
 	{
 		name:  "plan: a window forgets its deadline",
-		edits: []edit{{"ratelimit/lua/algorithm.lua", "if sameEnd then", "if false then"}},
+		edits: []edit{{"ratelimit/lua/algorithm.lua", "if keepsEnd then", "if false then"}},
 		test:  "TestChangingPeriod_WindowKeepsItsEnd$", in: "./ratelimit",
 	},
 	{

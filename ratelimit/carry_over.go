@@ -1,0 +1,106 @@
+package ratelimit
+
+import (
+	"cmp"
+	"math"
+	"slices"
+	"time"
+)
+
+// clockSkew is the most by which periods that were computed from one deadline can disagree about it.
+const clockSkew = time.Minute
+
+// hasDeadline reports whether the period of a new version was computed from a deadline. If only a minority of the other versions
+// have that deadline, their periods agree by chance.
+func (id *identity) hasDeadline(u *usage, now time.Time) bool {
+	versions, agreeing := 0, 0
+	for _, old := range id.usages {
+		if old.group != u.group || old.used == 0 {
+			continue
+		}
+		versions++
+		if u.sameDeadline(old, now) {
+			agreeing++
+		}
+	}
+	return 2*agreeing >= versions
+}
+
+// sameDeadline reports whether a period that starts now ends about when that of another window does, from its last use.
+func (u *usage) sameDeadline(old *usage, now time.Time) bool {
+	apart := old.seen.Add(old.limit.Period).Sub(now.Add(u.limit.Period)).Abs()
+	return old.limit.window() && apart <= min(u.limit.Period, clockSkew)
+}
+
+// carryOver charges a new version with the recent requests of another.
+func (u *usage) carryOver(old *usage, sameDeadline bool, now time.Time) {
+	if u.limit.window() {
+		u.carryIntoWindow(old, sameDeadline, now)
+		return
+	}
+	for _, part := range old.requests() {
+		room := u.capacity()
+		if u.memory() < old.memory() {
+			room -= refill(u.limit, now.Sub(part.last))
+		}
+		u.chargeUpTo(room, part.cost, now)
+	}
+}
+
+// carryIntoWindow keeps the dates of the requests. If both periods were computed from one deadline, those that would have counted until
+// then keep their end instead.
+func (u *usage) carryIntoWindow(old *usage, sameDeadline bool, now time.Time) {
+	period := u.limit.Period
+	shrunk := old.limit.Period - period
+	for _, part := range old.requests() {
+		date := earlier(part.last, part.first.Add(period/strictTicks)) // the old steps may be longer
+		keepsEnd := sameDeadline && shrunk > 0 && now.Sub(part.last)-shrunk <= min(period, clockSkew)
+		if keepsEnd {
+			date = earlier(part.last.Add(shrunk), now)
+		}
+		if part.cost == 0 || now.Sub(date) >= period {
+			continue
+		}
+		cost := math.Ceil(part.cost - rounding)
+		u.used += cost
+		if u.limit.StrictWindow {
+			u.log = append(u.log, logged{part.first, date, cost})
+		}
+		u.set(min(u.used, u.capacity()), earlier(u.at, date))
+	}
+}
+
+func earlier(a, b time.Time) time.Time { return slices.MinFunc([]time.Time{a, b}, time.Time.Compare) }
+
+// prefers reports whether a is preferable to b, of two versions that carry as much into u. One with the same period has the
+// exact dates.
+func (u *usage) prefers(a, b *usage) bool {
+	exactA, exactB := a.memory() == u.memory(), b.memory() == u.memory()
+	if exactA != exactB {
+		return exactA
+	}
+	return a.isFuller(b)
+}
+
+// isFuller reports whether a version is a better record than another: it has more requests, or they count longer. A copy therefore
+// does not replace its original, and the errors of repeated changes do not add up.
+func (u *usage) isFuller(other *usage) bool {
+	if u.used != other.used || u.used == 0 {
+		return u.used > other.used
+	}
+	return cmp.Or(u.firstEnd().Compare(other.firstEnd()), cmp.Compare(u.memory(), other.memory())) > 0
+}
+
+// firstEnd returns when the oldest request stops counting. The usage must not be zero.
+func (u *usage) firstEnd() time.Time { return u.requests()[0].last.Add(u.memory()) }
+
+// requests returns the use that counts, oldest first. That of a fixed window is dated at its start, and that of a bucket at its last call.
+func (u *usage) requests() []logged {
+	switch {
+	case u.limit.StrictWindow:
+		return u.log
+	case u.limit.FixedWindow:
+		return []logged{{u.at, u.at, u.used}}
+	}
+	return []logged{{u.seen, u.seen, u.used}}
+}
