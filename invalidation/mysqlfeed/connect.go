@@ -102,6 +102,9 @@ func (c *connector) connect(life context.Context) (*database, error) {
 }
 
 // connectLog opens a connection for the binary log. It is closed when ctx is done.
+//
+// go-mysql cannot be told to refuse the native plugin, or the cleartext one with TLS or a Unix socket. A session therefore calls connect
+// first, which refuses such an account. Those plugins tell a peer no more than caching_sha2_password, which every DSN allows.
 func (c *connector) connectLog(ctx context.Context) (*client.Conn, error) {
 	dialing, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()

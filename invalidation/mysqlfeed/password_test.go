@@ -6,7 +6,9 @@ import (
 	"errors"
 	"math/big"
 	"net"
+	"slices"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/go-sql-driver/mysql"
@@ -50,6 +52,40 @@ func TestConnectLog_SendsCleartextOnlyIfAllowed(t *testing.T) {
 		refused := errors.Is(explain(err), feed.ErrSetup)
 		if answer := <-answers; answer != want || refused != (want == "") {
 			t.Errorf("%q: sent %q, error %v", parameters, answer, err)
+		}
+	}
+}
+
+// TestStream_AnswersOnlyPluginsThatTheDSNAllows uses a Unix socket, on which the connection for the log would answer any plugin.
+func TestStream_AnswersOnlyPluginsThatTheDSNAllows(t *testing.T) {
+	t.Chdir(t.TempDir()) // the path of a socket must be short
+	for plugin, parameters := range map[string]string{"mysql_clear_password": "", "mysql_native_password": "?allowNativePasswords=false"} {
+		config, err := parseDSN("app:secret@unix(mysql.sock)/shop" + parameters)
+		if err != nil {
+			t.Fatal(err)
+		}
+		listener, err := net.Listen("unix", config.Addr)
+		if err != nil {
+			t.Fatal(err)
+		}
+		var answers []string
+		var server sync.WaitGroup
+		server.Go(func() {
+			for {
+				conn, err := listener.Accept()
+				if err != nil {
+					return
+				}
+				answers = append(answers, askForPlugin(conn, plugin))
+			}
+		})
+		s := new(source)
+		s.config = config
+		err = s.Stream(t.Context(), nil)
+		listener.Close()
+		server.Wait()
+		if !errors.Is(err, feed.ErrSetup) || !slices.Equal(answers, []string{""}) {
+			t.Errorf("%s: sent %q, error %v", plugin, answers, err)
 		}
 	}
 }
