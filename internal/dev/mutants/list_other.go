@@ -53,6 +53,16 @@ var otherMutants = []mutant{
 		test:  "TestChangingPeriod_BothVersionsInUse$", in: "./ratelimit",
 	},
 	{
+		name:  "plan: an overdraft does not count as use",
+		edits: []edit{{"ratelimit/lua/bucket.lua", "if overdrawnFor > 0 then", "if false then"}},
+		test:  "TestOverdraft_OutlastsOtherVersions$", in: "./ratelimit",
+	},
+	{
+		name:  "plan: periods that agree by chance are a deadline",
+		edits: []edit{{"ratelimit/lua/lookup.lua", "2 * agreeing >= #versions", "true"}},
+		test:  "TestChangingPeriod_InEveryCall_Long/huge_jitter_fixed", in: "./ratelimit",
+	},
+	{
 		name:  "plan: a window forgets its deadline",
 		edits: []edit{{"ratelimit/lua/algorithm.lua", "if keepsEnd then", "if false then"}},
 		test:  "TestChangingPeriod_WindowKeepsItsEnd$", in: "./ratelimit",
