@@ -160,8 +160,8 @@ func (id *identity) finish(named []*usage, now time.Time) {
 	id.usages = slices.DeleteFunc(id.usages, func(u *usage) bool { return slices.Contains(obsolete, u) })
 }
 
-// needs reports whether a usage must be kept. It is while the use of another version outlasts it, because that would be
-// carried over again.
+// needs reports whether a usage must be kept. That includes the time for which the use of another version outlasts it,
+// because that would be carried over again.
 func (id *identity) needs(index int, now time.Time) bool {
 	u := id.usages[index]
 	idle := now.Sub(u.seen)
@@ -176,8 +176,9 @@ func (id *identity) needs(index int, now time.Time) bool {
 		if other.seen.After(u.seen) || other.seen.Equal(u.seen) && i > index {
 			newer++
 		}
-		outlasts := other.used > 0 && other.memory() > u.memory() && idle <= other.memory()
-		needed = needed || outlasts || other.used > other.capacity()
+		remembersLonger := other.used > 0 && other.memory() > u.memory() && idle <= other.memory()
+		overdrawn := other.used > other.capacity()
+		needed = needed || remembersLonger || overdrawn
 	}
 	hasShare := now.Sub(u.share.counted).Seconds() < horizon(u.limit)
 	latest := newer == 0 && (u.used > 0 || hasShare)

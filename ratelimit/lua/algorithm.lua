@@ -49,7 +49,8 @@ local function compareEnds(e, old, time)
   return later > 0 and 1 or -1
 end
 
--- The function carryOver of a window, which returns the age of the oldest request. Those that would have counted until a common deadline keep their end.
+-- The function carryOver of a window, which returns the age of the oldest request. If both periods were computed from one deadline,
+-- the requests that would have counted until then keep their end.
 local function carryIntoWindow(e, old, sameDeadline)
   local oldest = 0
   for _, request in ipairs(old.algorithm.requests(old)) do

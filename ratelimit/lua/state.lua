@@ -65,7 +65,9 @@ local function mustKeep(entries, id, e, idle)
       local ahead = other.seen * other.unit - e.seen * e.unit
       if not e.index and (ahead > 0 or ahead == 0 and otherID > id) then newer = newer + 1 end
       local otherMemory = other.algorithm.memory(other)
-      needed = needed or other.debt > 0 and otherMemory > memory and idle <= otherMemory or other.debt > other.capacity
+      local remembersLonger = other.debt > 0 and otherMemory > memory and idle <= otherMemory
+      local overdrawn = other.debt > other.capacity
+      needed = needed or remembersLonger or overdrawn
     end
   end
   local latestBucket = e.kind == KIND_BUCKET and e.debt > 0 and newer == 0 -- its stored seen may predate an overdraft

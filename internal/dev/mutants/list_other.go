@@ -49,7 +49,7 @@ var otherMutants = []mutant{
 	},
 	{
 		name:  "plan: a drained version is carried over again",
-		edits: []edit{{"ratelimit/lua/state.lua", "needed = needed or other.debt > 0", "needed = needed or false and other.debt > 0"}},
+		edits: []edit{{"ratelimit/lua/state.lua", "needed or remembersLonger", "needed"}},
 		test:  "TestChangingPeriod_BothVersionsInUse$", in: "./ratelimit",
 	},
 	{
