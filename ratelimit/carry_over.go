@@ -26,10 +26,10 @@ func (id *identity) hasDeadline(u *usage, now time.Time) bool {
 	return 2*agreeing >= versions
 }
 
-// sameDeadline reports whether a period that starts now ends about when that of another window does, from its last use.
-func (u *usage) sameDeadline(old *usage, now time.Time) bool {
-	apart := old.seen.Add(old.limit.Period).Sub(now.Add(u.limit.Period)).Abs()
-	return old.limit.window() && apart <= min(u.limit.Period, clockSkew)
+// sameDeadline reports whether a period that begins at start ends about when that of another version does, from its last use.
+func (u *usage) sameDeadline(old *usage, start time.Time) bool {
+	apart := old.seen.Add(old.limit.Period).Sub(start.Add(u.limit.Period)).Abs()
+	return u.limit.window() && old.version.kind == u.version.kind && apart <= min(u.limit.Period, clockSkew)
 }
 
 // carryOver charges a new version with the recent requests of another.

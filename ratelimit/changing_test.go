@@ -41,8 +41,8 @@ func TestChangingCount_SmallerVersionsDoNotRestoreTheQuota(t *testing.T) {
 			allow(t, l, "id", 100, plan(100))
 			for count := range int64(40) {
 				time.Sleep(time.Second)
-				if _, err := l.Peek(t.Context(), "id", plan(1+count)); err != nil {
-					t.Fatal(err)
+				if r := allow(t, l, "id", 1, plan(1+count)); r.Allowed {
+					t.Fatalf("%s: %+v", name, r)
 				}
 			}
 			if r := allow(t, l, "id", 1, plan(100)); r.Allowed {
@@ -208,6 +208,12 @@ func TestGiveBack_AfterThePeriodChanged(t *testing.T) {
 func TestSettle_AfterTheLimitChanged(t *testing.T) {
 	for name, limit := range map[string]func(end time.Time, call int64) ratelimit.Limit{
 		"deadline": func(end time.Time, _ int64) ratelimit.Limit { return ratelimit.Per(100, time.Until(end)).Fixed() },
+		"named deadline": func(end time.Time, _ int64) ratelimit.Limit {
+			return ratelimit.Per(100, time.Until(end)).Fixed().Named("plan")
+		},
+		"strict deadline": func(end time.Time, _ int64) ratelimit.Limit {
+			return ratelimit.Per(100, time.Until(end)).Strict().Named("plan")
+		},
 		"fixed": func(_ time.Time, call int64) ratelimit.Limit {
 			return ratelimit.PerHour(98 + call).Fixed().Named("plan")
 		},
@@ -261,16 +267,36 @@ func settle(t *testing.T, l *ratelimit.Limiter, actual int64, limit ratelimit.Li
 	}
 }
 
+func TestPeek_AtAnotherPlanChangesNothing(t *testing.T) {
+	for from, current := range algorithms {
+		for to, other := range algorithms {
+			inEachStore(t, func(t *testing.T, l *ratelimit.Limiter) {
+				hourly := other(ratelimit.PerHour(10).Named("plan"))
+				allow(t, l, "id", 10, current(ratelimit.PerSecond(10).Named("plan")))
+				if r := peek(t, l, hourly); r.Allowed {
+					t.Errorf("%s to %s: the usage does not carry over: %+v", from, to, r)
+				}
+				time.Sleep(2 * time.Second)
+				if r := allow(t, l, "id", 1, hourly); r.Remaining != 9 {
+					t.Errorf("%s to %s: %+v", from, to, r)
+				}
+			})
+		}
+	}
+}
+
 func TestOverdraft_OutlastsOtherVersions(t *testing.T) {
 	plan := ratelimit.PerHour(100).Named("plan")
 	for name, algorithm := range algorithms {
 		for _, versions := range []int64{1, 20} {
-			for pause, want := range map[time.Duration]int64{2 * time.Hour: 0, 270 * time.Minute: 50, 5 * time.Hour: 100} {
+			for pause, want := range map[time.Duration]int64{2 * time.Hour: 0, 270 * time.Minute: 50, 297 * time.Minute: 95} {
 				inEachStore(t, func(t *testing.T, l *ratelimit.Limiter) {
 					settle(t, l, 500, plan)
 					time.Sleep(pause)
 					for count := range versions {
-						peek(t, l, algorithm(ratelimit.PerHour(5+count).Named("plan")))
+						if r := allow(t, l, "id", 5+count, algorithm(ratelimit.PerHour(5+count).Named("plan"))); r.Allowed {
+							t.Fatalf("%s after %v: %+v", name, pause, r)
+						}
 						time.Sleep(time.Millisecond)
 					}
 					if got := peek(t, l, plan).Remaining; got != want {

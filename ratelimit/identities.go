@@ -1,6 +1,9 @@
 package ratelimit
 
-import "time"
+import (
+	"slices"
+	"time"
+)
 
 const (
 	maxIdentities      = 10_000  // in the fallback of a limiter with Redis
@@ -93,6 +96,12 @@ func (id *identity) add(u usage) *usage {
 	id.usages = append(id.usages, added)
 	id.changed = true
 	return added
+}
+
+// revert removes the usages that the current call has added to the given number.
+func (id *identity) revert(known int) {
+	id.usages = slices.Delete(id.usages, known, len(id.usages))
+	id.changed = false
 }
 
 func (id *identity) find(group, version bucket) *usage {

@@ -2,7 +2,6 @@ package ratelimit
 
 import (
 	"math"
-	"slices"
 	"sync"
 	"time"
 )
@@ -60,32 +59,13 @@ const minShare = 0.1
 // rounding covers the error of floating-point arithmetic, so that a request fits at exactly its RetryAfter.
 const rounding = 1e-9
 
-// usagesOf appends the usage of each limit of a call.
-func (id *identity) usagesOf(named []*usage, c *call, now time.Time) []*usage {
-	for i, l := range c.limits {
-		named = append(named, id.usage(l, c.buckets[i], c.answered, now))
-	}
-	return named
-}
-
-// charge adds a cost for each named usage to all its versions. Only the named one can exceed its capacity.
-func (id *identity) charge(named []*usage, costs []float64, now time.Time) {
-	id.changed = true
-	for i, u := range id.versionsOf(named, now) {
-		if u == named[i] {
-			u.charge(costs[i], now)
-		} else {
-			u.chargeUpTo(u.capacity(), costs[i], now)
-		}
-	}
-}
-
 // learn adopts the state that Redis reported, so that an outage starts from it.
 func (m *localLimits) learn(c *call, now time.Time) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	id := m.identities.get(c.key, now)
 	id.note(c.result.Limits, now)
+	known := len(id.usages)
 	named := id.usagesOf(make([]*usage, 0, maxLimits), c, now)
 	charged := c.result.Allowed && !c.peek
 	if charged {
@@ -109,6 +89,9 @@ func (m *localLimits) learn(c *call, now time.Time) {
 			u.set(used, at)
 		}
 	}
+	if c.peek {
+		id.revert(known)
+	}
 	id.finish(named, now)
 }
 
@@ -120,6 +103,7 @@ func (m *localLimits) decide(c *call) Result {
 	now := time.Now() // under the lock, so that the usage never goes back in time
 	c.answered = now
 	id := m.identities.get(c.key, now)
+	known := len(id.usages)
 	result := Result{Allowed: true, Source: SourceLocal, Limits: make([]State, len(c.limits))}
 	named := id.usagesOf(make([]*usage, 0, maxLimits), c, now)
 	var shares, costs [maxLimits]float64
@@ -145,6 +129,9 @@ func (m *localLimits) decide(c *call) Result {
 			s.MoreAfter = min(s.ResetAfter, u.after(u.used-u.capacity()+(left+1)/shares[i], now))
 		}
 	}
+	if c.peek {
+		id.revert(known)
+	}
 	id.finish(named, now)
 	id.note(result.Limits, now)
 	result.decide()
@@ -160,19 +147,17 @@ func (m *localLimits) settle(c *call, difference int64, now time.Time) {
 		return
 	}
 	named := id.usagesOf(make([]*usage, 0, maxLimits), c, now)
-	for i, u := range id.versionsOf(named, now) {
-		cost := float64(difference)
+	var costs [maxLimits]float64
+	for i := range named {
+		costs[i] = float64(difference)
 		if c.result.Source == SourceLocal {
-			cost /= m.shareOf(c, named[i])
+			costs[i] /= m.shareOf(c, named[i])
 		}
-		switch {
-		case cost < 0:
-			u.refund(-cost, c.answered, now)
-		case u.limit.window() || !slices.Contains(named, u):
-			u.chargeUpTo(u.capacity(), cost, now)
-		default:
-			u.chargeUpTo(10*u.capacity(), cost, now)
-		}
+	}
+	if difference < 0 {
+		id.refund(named, costs[:], c.answered, now)
+	} else {
+		id.overcharge(named, costs[:], now)
 	}
 	id.changed = true
 	id.finish(named, now)

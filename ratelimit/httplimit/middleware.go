@@ -26,7 +26,7 @@ type Options struct {
 	LimitsFor func(*http.Request) []ratelimit.Limit `json:"-" yaml:"-"`
 
 	// Identity identifies the client; an empty result selects the address. It must use authenticated data,
-	// because a client that chooses its identity can get unlimited quotas.
+	// because a client that chooses its identity can get unlimited quotas. The limiter receives it with the prefix "id:".
 	//
 	// Default: the address.
 	Identity func(*http.Request) string `json:"-" yaml:"-"`

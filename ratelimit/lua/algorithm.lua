@@ -40,13 +40,17 @@ local function isFuller(a, b)
   return later > 0 or later == 0 and a.algorithm.memory(a) > b.algorithm.memory(b)
 end
 
--- Compares the end of a period of old that starts at a time with that of a period of e that starts now. Returns -1, 1, or 0 if clocks
--- and steps can explain the difference.
-local function compareEnds(e, old, time)
+-- Compares the ends of a period of old and one of e, given their starts. Returns -1, 1, or 0 if clocks and steps can explain the difference.
+local function compareEnds(old, oldStart, e, start)
   local period = e.length * e.unit
-  local later = time + old.length * old.unit - (now + period)
+  local later = oldStart + old.length * old.unit - (start + period)
   if math.abs(later) <= min(period, SKEW * 1e6) + old.unit then return 0 end
   return later > 0 and 1 or -1
+end
+
+-- Reports whether a period of e that starts at a time ends with that of another version, from its last use.
+local function hasSameDeadline(e, start, other)
+  return e.length and e.kind == other.kind and compareEnds(other, other.seen * other.unit, e, start) == 0
 end
 
 -- The function carryOver of a window, which returns the age of the oldest request. If both periods were computed from one deadline,
@@ -56,7 +60,7 @@ local function carryIntoWindow(e, old, sameDeadline)
   for _, request in ipairs(old.algorithm.requests(old)) do
     local time, count = request[1], request[2]
     local date = floor(time / e.unit)
-    local keepsEnd = sameDeadline and compareEnds(e, old, time) >= 0
+    local keepsEnd = sameDeadline and compareEnds(old, time, e, now) >= 0
     if keepsEnd then date = max(date, floor((time + old.length * old.unit) / e.unit) - e.length) end
 
     local age = max(0, e.now - date)

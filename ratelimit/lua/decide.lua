@@ -5,15 +5,31 @@ local function parseReceipt(request)
   request.chargedAt, request.refundedBefore, request.debts = numbers[1], numbers[2], {unpack(numbers, 3)}
 end
 
--- Returns a cost to all entries of some groups.
+-- Returns the requests that a full entry has not counted, but a larger version with no longer a memory has.
+local function uncounted(entries, e)
+  local count, most = e.debt / e.each, 0
+  if e.debt + e.each <= e.capacity then return 0 end
+  for _, other in pairs(entries) do
+    local within = e.kind == KIND_CALENDAR or other.algorithm.memory(other) <= e.algorithm.memory(e) + 2 * other.unit
+    if other.group == e.group and within then most = max(most, other.debt / other.each) end
+  end
+  return max(0, floor(most - count))
+end
+
+-- Returns a cost to all entries of some groups. groups has the entry that the request names for each.
 local function refund(state, groups, request)
   local count, since, hasBucket = -request.cost, state.refunded - request.refundedBefore, false
+  local owed = {}
   for _, e in pairs(state.entries) do
-    if groups[e.group] then
-      local level = e.index and since >= 0 and request.debts[e.index] - since * e.each or 0
-      e.algorithm.refund(e, count * e.each, request.chargedAt, level)
-      hasBucket = hasBucket or e.kind == KIND_BUCKET
-    end
+    if groups[e.group] then owed[e] = max(0, count - uncounted(state.entries, e)) * e.each end
+  end
+  for e in pairs(owed) do
+    local named = groups[e.group]
+    local shorter = e.algorithm.memory(e) < named.algorithm.memory(named)
+    local datedLater = shorter and hasSameDeadline(named, request.chargedAt, e) -- by carryOver
+    local level = e.index and since >= 0 and request.debts[e.index] - since * e.each or 0
+    e.algorithm.refund(e, owed[e], datedLater and now or request.chargedAt, level)
+    hasBucket = hasBucket or e.kind == KIND_BUCKET
   end
   if hasBucket then state.refunded = (state.refunded + count) % 2^52 end
 end
@@ -31,7 +47,7 @@ local function decide(key, stored, request)
   for slot, numbers in string.gmatch(request.limits, '([^,]+),([^,]+,[^,]+,[^,]+,[^,]+,[^,]+,)') do
     local e = lookup(state, request, slot, numbers, 0)
     limits[#limits + 1] = e
-    e.seen, e.index, groups[e.group] = e.now, #limits, true
+    e.seen, e.index, groups[e.group] = e.now, #limits, e
     passes = passes and (force or cost < 0 or e.debt + cost * e.each <= e.capacity)
   end
 

@@ -204,7 +204,7 @@ var otherMutants = []mutant{
 	},
 	{
 		name:  "a limit in memory charges only its current version",
-		edits: []edit{{"ratelimit/local.go", "u.chargeUpTo(u.capacity(), costs[i], now)", "continue"}},
+		edits: []edit{{"ratelimit/charges.go", "u.chargeUpTo(u.capacity(), costs[i], now)", "continue"}},
 		test:  "TestNewLocal_ChangesLimitsLikeRedis_Long$", in: "./ratelimit",
 	},
 	{
