@@ -7,23 +7,21 @@ import (
 	"time"
 )
 
-// clockSkew is the most by which periods that were computed from one deadline can disagree about it.
-const clockSkew = time.Minute
+const (
+	clockSkew    = time.Minute // the most by which periods that were computed from one deadline can disagree about it
+	maxDeadlines = 8           // of the versions of a limit; among more, two agree by chance
+)
 
-// hasDeadline reports whether the period of a new version was computed from a deadline. If only a minority of the other versions
-// have that deadline, their periods agree by chance.
-func (id *identity) hasDeadline(u *usage, now time.Time) bool {
-	versions, agreeing := 0, 0
-	for _, old := range id.usages {
-		if old.group != u.group || old.used == 0 {
-			continue
-		}
-		versions++
-		if u.sameDeadline(old, now) {
-			agreeing++
+// hasFewDeadlines reports whether the periods of a group can have been computed from deadlines, rather than varying at random.
+func (id *identity) hasFewDeadlines(group bucket) bool {
+	deadlines := make([]*usage, 0, maxVersions)
+	for _, u := range id.usages {
+		inUse := u.group == group && u.used > 0
+		if inUse && !slices.ContainsFunc(deadlines, func(other *usage) bool { return u.sameDeadline(other, u.seen) }) {
+			deadlines = append(deadlines, u)
 		}
 	}
-	return 2*agreeing >= versions
+	return len(deadlines) <= maxDeadlines
 }
 
 // sameDeadline reports whether a period that begins at start ends about when that of another version does, from its last use.

@@ -285,58 +285,68 @@ func TestPeek_AtAnotherPlanChangesNothing(t *testing.T) {
 	}
 }
 
-func TestOverdraft_OutlastsOtherVersions(t *testing.T) {
+func TestPeek_AtAnotherPlanKeepsAnOverdraft(t *testing.T) {
 	plan := ratelimit.PerHour(100).Named("plan")
 	for name, algorithm := range algorithms {
-		for _, versions := range []int64{1, 20} {
-			for pause, want := range map[time.Duration]int64{2 * time.Hour: 0, 270 * time.Minute: 50, 297 * time.Minute: 95} {
-				inEachStore(t, func(t *testing.T, l *ratelimit.Limiter) {
-					settle(t, l, 500, plan)
-					time.Sleep(pause)
-					for count := range versions {
-						if r := allow(t, l, "id", 5+count, algorithm(ratelimit.PerHour(5+count).Named("plan"))); r.Allowed {
-							t.Fatalf("%s after %v: %+v", name, pause, r)
-						}
-						time.Sleep(time.Millisecond)
-					}
-					if got := peek(t, l, plan).Remaining; got != want {
-						t.Errorf("%d %s versions after %v: %d remaining, want %d", versions, name, pause, got, want)
-					}
-				})
-			}
+		for pause, want := range map[time.Duration]int64{2 * time.Hour: 0, 270 * time.Minute: 50, 5 * time.Hour: 100} {
+			inEachStore(t, func(t *testing.T, l *ratelimit.Limiter) {
+				settle(t, l, 500, plan)
+				time.Sleep(pause)
+				peek(t, l, algorithm(ratelimit.PerHour(5).Named("plan")))
+				if got := peek(t, l, plan).Remaining; got != want {
+					t.Errorf("%s after %v: %d remaining, want %d", name, pause, got, want)
+				}
+			})
 		}
 	}
 }
 
-// TestOverdraft_CarriesOverOnce checks an upgrade. The call with another limit rewrites the identity's state in between.
-func TestOverdraft_CarriesOverOnce(t *testing.T) {
+func TestOverdraft_DoesNotLockOutAShorterPeriod(t *testing.T) {
 	for name, algorithm := range algorithms {
 		inEachStore(t, func(t *testing.T, l *ratelimit.Limiter) {
 			settle(t, l, 1000, ratelimit.PerHour(100).Named("plan"))
-			upgraded := algorithm(ratelimit.PerHour(200).Named("plan"))
-			if r := allow(t, l, "id", 1, upgraded); r.Allowed {
-				t.Errorf("%s: %+v", name, r)
-			}
-			for call := range 5 {
-				time.Sleep(2 * time.Hour)
-				allow(t, l, "id", 1, ratelimit.PerMinute(100))
-				if r := allow(t, l, "id", 1, upgraded); r.Remaining != 199 {
-					t.Errorf("%s: call %d: %+v", name, call, r)
+			for call := range int64(20) {
+				time.Sleep(5 * time.Minute)
+				if r := allow(t, l, "id", 1, algorithm(ratelimit.PerSecond(500+call).Named("plan"))); !r.Allowed {
+					t.Fatalf("%s: call %d: %+v", name, call, r)
 				}
 			}
 		})
 	}
 }
 
-func TestSettle_OverdrawsOnlyItsOwnVersion(t *testing.T) {
+// TestOverdraft_AppliesToBothVersionsInUse checks a rolling deploy.
+func TestOverdraft_AppliesToBothVersionsInUse(t *testing.T) {
 	inEachStore(t, func(t *testing.T, l *ratelimit.Limiter) {
-		small := ratelimit.PerHour(10).Named("plan")
-		allow(t, l, "id", 1, small)
-		settle(t, l, 500, ratelimit.PerHour(1000).Named("plan"))
-		if r := peek(t, l, small); r.Allowed || r.RetryAfter != 6*time.Minute {
-			t.Errorf("after a downgrade: %+v", r)
+		other := ratelimit.PerMinute(101).Named("plan")
+		allow(t, l, "id", 1, other)
+		settle(t, l, 200, ratelimit.PerMinute(100).Named("plan"))
+		time.Sleep(30 * time.Second)
+		if r := allow(t, l, "id", 1, other); r.Allowed {
+			t.Errorf("%+v", r)
 		}
 	})
+}
+
+func TestChangingPeriod_DeadlineMoves(t *testing.T) {
+	for _, name := range []string{"fixed", "strict"} {
+		for _, earlierCalls := range []int{2, 20} {
+			inEachStore(t, func(t *testing.T, l *ratelimit.Limiter) {
+				end := time.Now().Add(24 * time.Hour)
+				limit := func() ratelimit.Limit { return algorithms[name](ratelimit.Per(50, time.Until(end)).Named("plan")) }
+				for range earlierCalls {
+					allow(t, l, "id", 1, limit())
+					time.Sleep(time.Second)
+				}
+				end = time.Now().Add(3 * time.Hour)
+				allow(t, l, "id", 3, limit())
+				time.Sleep(2 * time.Hour)
+				if got, want := peek(t, l, limit()).Remaining, int64(47-earlierCalls); got != want {
+					t.Errorf("%s: %d remaining, want %d", name, got, want)
+				}
+			})
+		}
+	}
 }
 
 func TestUnnamedLimit_UntilADeadline(t *testing.T) {

@@ -2,7 +2,6 @@ package ratelimit
 
 import (
 	"math"
-	"slices"
 	"time"
 )
 
@@ -26,11 +25,11 @@ func (id *identity) charge(named []*usage, costs []float64, now time.Time) {
 	}
 }
 
-// overcharge adds costs regardless of the limits. Only a named bucket can be overdrawn.
+// overcharge adds costs regardless of the limits. Only a bucket can be overdrawn.
 func (id *identity) overcharge(named []*usage, costs []float64, now time.Time) {
 	for i, u := range id.versionsOf(named, now) {
 		ceiling := u.capacity()
-		if !u.limit.window() && slices.Contains(named, u) {
+		if !u.limit.window() {
 			ceiling *= 10
 		}
 		u.chargeUpTo(ceiling, costs[i], now)

@@ -14,7 +14,7 @@ type usage struct {
 
 	used float64
 	at   time.Time // when used was computed for a bucket, or when a fixed window began
-	seen time.Time // when a call that changed the identity last named this version, or it was last overdrawn
+	seen time.Time // when a call that changed the identity last named this version
 	log  []logged  // the parts of used in a sliding window, oldest first
 
 	// For a bucket, since it was last full: the first charge that was refunded, and the total withheld from
@@ -61,9 +61,6 @@ func (u *usage) advance(now time.Time) {
 			u.used += part.cost
 		}
 	case !l.FixedWindow:
-		if overdrawnFor := u.after(u.used-u.capacity(), now); overdrawnFor > 0 {
-			u.seen = u.at.Add(min(passed, overdrawnFor))
-		}
 		u.used = max(0, u.used-refill(*l, passed))
 		u.at = now
 		if u.used == 0 {

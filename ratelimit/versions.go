@@ -37,7 +37,7 @@ func (id *identity) usage(l Limit, b bucket, called, now time.Time) *usage {
 	blank := usage{group: group, version: b, limit: l, at: now, seen: now}
 	fullest := blank
 	fullest.chargeUpTo(blank.capacity(), initial, now)
-	hasDeadline := id.hasDeadline(&blank, now)
+	hasDeadline := id.hasFewDeadlines(group)
 	var source *usage
 	var share shareEstimate
 	for _, old := range id.usages {
@@ -160,8 +160,8 @@ func (id *identity) finish(named []*usage, now time.Time) {
 	id.usages = slices.DeleteFunc(id.usages, func(u *usage) bool { return slices.Contains(obsolete, u) })
 }
 
-// needs reports whether a usage must be kept. That includes the time for which the use of another version outlasts it,
-// because that would be carried over again.
+// needs reports whether a usage must be kept. While a version with a longer memory is in use, that memory applies, because
+// its use would otherwise be carried over again.
 func (id *identity) needs(index int, now time.Time) bool {
 	u := id.usages[index]
 	idle := now.Sub(u.seen)
@@ -176,11 +176,10 @@ func (id *identity) needs(index int, now time.Time) bool {
 		if other.seen.After(u.seen) || other.seen.Equal(u.seen) && i > index {
 			newer++
 		}
-		remembersLonger := other.used > 0 && other.memory() > u.memory() && idle <= other.memory()
-		overdrawn := other.used > other.capacity()
-		needed = needed || remembersLonger || overdrawn
+		outlasts := other.used > 0 && other.memory() > u.memory() && idle <= other.memory()
+		needed = needed || outlasts
 	}
 	hasShare := now.Sub(u.share.counted).Seconds() < horizon(u.limit)
-	latest := newer == 0 && (u.used > 0 || hasShare)
+	latest := newer == 0 && (u.used > 0 || hasShare) // an overdrawn bucket outlasts its memory
 	return latest || needed && (newer < maxVersions || fullest)
 }

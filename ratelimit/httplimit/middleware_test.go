@@ -372,3 +372,21 @@ func TestMiddleware_NestedLimitsAreBothReported(t *testing.T) {
 		}
 	}
 }
+
+func TestIdentity_HasADocumentedPrefix(t *testing.T) {
+	limiter, err := ratelimit.NewLocal("http", ratelimit.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer limiter.Close()
+	o := limits(ratelimit.PerHour(5))
+	o.Identity = func(*http.Request) string { return "acme" }
+	limit, err := httplimit.New(limiter, o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	limit(http.NotFoundHandler()).ServeHTTP(httptest.NewRecorder(), httptest.NewRequest(http.MethodGet, "/", nil))
+	if r, err := limiter.Peek(t.Context(), "id:acme", o.Limits...); err != nil || r.Remaining != 4 {
+		t.Errorf("%+v, %v", r, err)
+	}
+}

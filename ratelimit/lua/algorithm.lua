@@ -2,7 +2,7 @@
 -- server's clock. All numbers are integers below 2^53.
 --
 --   e.now   the current time          e.at    when the debt was last updated, or the start of a fixed window
---   e.each  the debt of one request   e.seen  when a call last named the limit, or it was last overdrawn
+--   e.each  the debt of one request   e.seen  when a call last named the limit
 --
 -- bucket.lua, window.lua, strict.lua and calendar.lua each return an algorithm, which is a table of these functions:
 --

@@ -5,11 +5,7 @@ local function tokenBucket()
   return {
     configure = function(e, n, u) e.refill, e.each = n + 0, u + 0 end,
 
-    advance = function(e, passed)
-      local overdrawnFor = ceil((e.debt - e.capacity) / e.refill)
-      if overdrawnFor > 0 then e.seen = e.at + min(passed, overdrawnFor) end
-      e.at, e.debt = e.now, max(0, e.debt - passed * e.refill)
-    end,
+    advance = function(e, passed) e.at, e.debt = e.now, max(0, e.debt - passed * e.refill) end,
 
     -- A forced charge can overdraw a bucket.
     charge = function(e, owed, _, force)

@@ -54,7 +54,7 @@ local function decide(key, stored, request)
   local applies = passes and request.mode ~= MODE_PEEK
   if applies and cost > 0 then
     for _, e in pairs(state.entries) do
-      if groups[e.group] then e.algorithm.charge(e, cost * e.each, 0, force and e.index) end -- only the named version can be overdrawn
+      if groups[e.group] then e.algorithm.charge(e, cost * e.each, 0, force) end
     end
   elseif applies then
     refund(state, groups, request)

@@ -55,7 +55,7 @@ end
 
 -- An entry is dropped when its debt is gone, when no call has named it for a full refill, or when its group has enough newer versions
 -- and one that is as full.
--- It is kept while the debt of another version outlasts it, because that would be carried over again.
+-- While a version with a longer memory has a debt, that memory applies, because a dropped entry would be carried over again.
 local function mustKeep(entries, id, e, idle)
   local MAX_VERSIONS = 16
   local memory, newer = e.algorithm.memory(e), 0
@@ -65,13 +65,11 @@ local function mustKeep(entries, id, e, idle)
       local ahead = other.seen * other.unit - e.seen * e.unit
       if not e.index and (ahead > 0 or ahead == 0 and otherID > id) then newer = newer + 1 end
       local otherMemory = other.algorithm.memory(other)
-      local remembersLonger = other.debt > 0 and otherMemory > memory and idle <= otherMemory
-      local overdrawn = other.debt > other.capacity
-      needed = needed or remembersLonger or overdrawn
+      needed = needed or other.debt > 0 and otherMemory > memory and idle <= otherMemory
     end
   end
-  local latestBucket = e.kind == KIND_BUCKET and e.debt > 0 and newer == 0 -- its stored seen may predate an overdraft
-  return (needed or latestBucket) and (newer < MAX_VERSIONS or isFullest(entries, e))
+  local overdrawn = e.kind == KIND_BUCKET and e.debt > 0 and newer == 0 -- an overdraft takes longer
+  return (needed or overdrawn) and (newer < MAX_VERSIONS or isFullest(entries, e))
 end
 
 -- Returns the text of a state, which is '' if nothing is left, and the microseconds for which it must be stored.

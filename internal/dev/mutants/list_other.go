@@ -49,17 +49,17 @@ var otherMutants = []mutant{
 	},
 	{
 		name:  "plan: a drained version is carried over again",
-		edits: []edit{{"ratelimit/lua/state.lua", "needed or remembersLonger", "needed"}},
+		edits: []edit{{"ratelimit/lua/state.lua", "needed = needed or other.debt > 0", "needed = needed or false and other.debt > 0"}},
 		test:  "TestChangingPeriod_BothVersionsInUse$", in: "./ratelimit",
 	},
 	{
-		name:  "plan: an overdraft does not count as use",
-		edits: []edit{{"ratelimit/lua/bucket.lua", "if overdrawnFor > 0 then", "if false then"}},
-		test:  "TestOverdraft_OutlastsOtherVersions$", in: "./ratelimit",
+		name:  "plan: Peek stores a version",
+		edits: []edit{{"ratelimit/lua/lookup.lua", " and request.mode ~= MODE_PEEK", ""}},
+		test:  "TestPeek_AtAnotherPlanKeepsAnOverdraft$", in: "./ratelimit",
 	},
 	{
 		name:  "plan: periods that agree by chance are a deadline",
-		edits: []edit{{"ratelimit/lua/lookup.lua", "2 * agreeing >= #versions", "true"}},
+		edits: []edit{{"ratelimit/lua/lookup.lua", "#deadlines <= MAX_DEADLINES", "true"}},
 		test:  "TestChangingPeriod_InEveryCall_Long/huge_jitter_fixed", in: "./ratelimit",
 	},
 	{
