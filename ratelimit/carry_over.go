@@ -49,12 +49,10 @@ func (u *usage) carryOver(old *usage, sameDeadline bool, now time.Time) {
 // then keep their end instead.
 func (u *usage) carryIntoWindow(old *usage, sameDeadline bool, now time.Time) {
 	period := u.limit.Period
-	shrunk := old.limit.Period - period
 	for _, part := range old.requests() {
 		date := earlier(part.last, part.first.Add(period/strictTicks)) // the old steps may be longer
-		keepsEnd := sameDeadline && shrunk > 0 && now.Sub(part.last)-shrunk <= min(period, clockSkew)
-		if keepsEnd {
-			date = earlier(part.last.Add(shrunk), now)
+		if sameDeadline && u.keepsEnd(old, part, now) {
+			date = earlier(part.last.Add(old.limit.Period-period), now)
 		}
 		if part.cost == 0 || now.Sub(date) >= period {
 			continue
@@ -70,14 +68,22 @@ func (u *usage) carryIntoWindow(old *usage, sameDeadline bool, now time.Time) {
 
 func earlier(a, b time.Time) time.Time { return slices.MinFunc([]time.Time{a, b}, time.Time.Compare) }
 
-// prefers reports whether a is preferable to b, of two versions that carry as much into u. One with the same period has the
-// exact dates.
-func (u *usage) prefers(a, b *usage) bool {
-	exactA, exactB := a.memory() == u.memory(), b.memory() == u.memory()
-	if exactA != exactB {
-		return exactA
+// precision ranks the versions that carry as much into u. One with the same period has the exact dates, and an earlier one with the
+// same deadline has the exact end. Of the others, the fullest is used: a copy may have later dates, which a longer period would extend.
+func (u *usage) precision(old *usage, sameDeadline bool, now time.Time) int {
+	switch {
+	case old.memory() == u.memory():
+		return 2
+	case sameDeadline && u.keepsEnd(old, old.requests()[0], now):
+		return 1
 	}
-	return a.isFuller(b)
+	return 0
+}
+
+// keepsEnd reports whether some requests of a version with the same deadline would have counted until then.
+func (u *usage) keepsEnd(old *usage, part logged, now time.Time) bool {
+	shrunk := old.limit.Period - u.limit.Period
+	return shrunk > 0 && now.Sub(part.last)-shrunk <= min(u.limit.Period, clockSkew)
 }
 
 // isFuller reports whether a version is a better record than another: it has more requests, or they count longer. A copy therefore

@@ -339,9 +339,11 @@ func TestChangingPeriod_DeadlineMoves(t *testing.T) {
 					time.Sleep(time.Second)
 				}
 				end = time.Now().Add(3 * time.Hour)
-				allow(t, l, "id", 3, limit())
-				time.Sleep(2 * time.Hour)
-				if got, want := peek(t, l, limit()).Remaining, int64(47-earlierCalls); got != want {
+				for range 24 {
+					allow(t, l, "id", 1, limit())
+					time.Sleep(5 * time.Minute)
+				}
+				if got, want := peek(t, l, limit()).Remaining, int64(26-earlierCalls); got != want {
 					t.Errorf("%s: %d remaining, want %d", name, got, want)
 				}
 			})

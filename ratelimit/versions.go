@@ -30,7 +30,11 @@ func (id *identity) usage(l Limit, b bucket, called, now time.Time) *usage {
 		u.advance(now)
 		return u
 	}
+	return id.add(id.newVersion(group, l, b, initial, now))
+}
 
+// newVersion returns the usage of a new version of a limit: an initial use, or the most that another version carries over.
+func (id *identity) newVersion(group bucket, l Limit, b bucket, initial float64, now time.Time) usage {
 	for _, old := range id.usages {
 		old.advance(now)
 	}
@@ -39,25 +43,32 @@ func (id *identity) usage(l Limit, b bucket, called, now time.Time) *usage {
 	fullest.chargeUpTo(blank.capacity(), initial, now)
 	hasDeadline := id.hasFewDeadlines(group)
 	var source *usage
+	var sourceRank int
 	var share shareEstimate
 	for _, old := range id.usages {
 		if old.group != group {
 			continue
 		}
+		if old.share.counted.After(share.counted) {
+			share = old.share
+		}
+		if old.used == 0 {
+			continue
+		}
 		carried := blank
-		carried.carryOver(old, hasDeadline && blank.sameDeadline(old, now), now)
-		betterSource := carried.used == fullest.used && source != nil && blank.prefers(old, source)
+		sameDeadline := hasDeadline && blank.sameDeadline(old, now)
+		carried.carryOver(old, sameDeadline, now)
+		rank := blank.precision(old, sameDeadline, now)
+		betterSource := source != nil && carried.used == fullest.used && (rank > sourceRank || rank == sourceRank && old.isFuller(source))
 		if carried.used > fullest.used || betterSource {
 			fullest = carried
 			source = old
-		}
-		if old.share.counted.After(share.counted) {
-			share = old.share
+			sourceRank = rank
 		}
 	}
 	fullest.share = share
 	fullest.advance(now)
-	return id.add(fullest)
+	return fullest
 }
 
 // findSameDeadline returns the usage of an unnamed fixed window whose period was computed from a deadline, as with time.Until, or nil.
