@@ -27,7 +27,7 @@ func (id *identity) hasFewDeadlines(group bucket) bool {
 // sameDeadline reports whether a period that begins at start ends about when that of another version does, from its last use.
 func (u *usage) sameDeadline(old *usage, start time.Time) bool {
 	apart := old.seen.Add(old.limit.Period).Sub(start.Add(u.limit.Period)).Abs()
-	return u.limit.window() && old.version.kind == u.version.kind && apart <= min(u.limit.Period, clockSkew)
+	return u.limit.window() && old.version.kind == u.version.kind && apart <= min(u.limit.Period, old.limit.Period, clockSkew)
 }
 
 // carryOver charges a new version with the recent requests of another.

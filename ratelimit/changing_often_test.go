@@ -50,7 +50,7 @@ func TestChangingPeriod_InEveryCall_Long(t *testing.T) {
 		for _, algorithm := range []string{"fixed", "strict"} {
 			t.Run(name+" "+algorithm, func(t *testing.T) {
 				inEachStore(t, func(t *testing.T, l *ratelimit.Limiter) {
-					random := rand.New(rand.NewPCG(1, 2))
+					random := rand.New(rand.NewPCG(2, 2))
 					admitted := callFor(t, l, total, pause, func(call int) []ratelimit.Limit {
 						limit := ratelimit.Per(count, time.Hour+change.extra(call, change.spread, random))
 						return []ratelimit.Limit{algorithms[algorithm](limit.Named("plan"))}

@@ -68,3 +68,18 @@ func TestGiveBack_OfASmallerCalendarQuota(t *testing.T) {
 		}
 	})
 }
+
+func TestGiveBack_SkipsALaterWindowOfAnotherVersion(t *testing.T) {
+	for _, name := range []string{"fixed", "strict"} {
+		inEachStore(t, func(t *testing.T, l *ratelimit.Limiter) {
+			perSecond := algorithms[name](ratelimit.PerSecond(5).Named("plan"))
+			reserved := allow(t, l, "id", 3, algorithms[name](ratelimit.PerMinute(100).Named("plan")))
+			time.Sleep(20 * time.Second)
+			allow(t, l, "id", 4, perSecond)
+			err := l.GiveBack(t.Context(), reserved)
+			if got := peek(t, l, perSecond).Remaining; err != nil || got != 1 {
+				t.Errorf("%s: %d remaining, %v", name, got, err)
+			}
+		})
+	}
+}

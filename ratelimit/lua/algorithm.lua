@@ -42,9 +42,9 @@ end
 
 -- Compares the ends of a period of old and one of e, given their starts. Returns -1, 1, or 0 if clocks and steps can explain the difference.
 local function compareEnds(old, oldStart, e, start)
-  local period = e.length * e.unit
-  local later = oldStart + old.length * old.unit - (start + period)
-  if math.abs(later) <= min(period, SKEW * 1e6) + old.unit then return 0 end
+  local period, oldPeriod = e.length * e.unit, old.length * old.unit
+  local later = oldStart + oldPeriod - (start + period)
+  if math.abs(later) <= min(period, oldPeriod, SKEW * 1e6) + old.unit then return 0 end
   return later > 0 and 1 or -1
 end
 
