@@ -65,10 +65,12 @@ func TestCalendarQuota_BillingDayIsValidatedAndPrinted(t *testing.T) {
 }
 
 func TestUnnamedLimit_WithChangingNumbers(t *testing.T) {
-	server, midnight := redistest.Shared(t), time.Now().Add(7*time.Hour)
+	server := redistest.Shared(t)
 	for name, limit := range map[string]func(call int) ratelimit.Limit{
-		"deadline": func(int) ratelimit.Limit { return ratelimit.Per(100, time.Until(midnight)).Fixed() },
-		"period": func(call int) ratelimit.Limit {
+		"window": func(call int) ratelimit.Limit {
+			return ratelimit.Per(100, 7*time.Hour-time.Duration(call)*time.Second).Fixed()
+		},
+		"bucket": func(call int) ratelimit.Limit {
 			return ratelimit.Per(100, 240*time.Hour+time.Duration(call)*time.Second)
 		},
 	} {

@@ -2,6 +2,7 @@ package ratelimit_test
 
 import (
 	"math/rand/v2"
+	"slices"
 	"testing"
 	"time"
 
@@ -28,7 +29,7 @@ func TestChangingPeriod_InEveryCall_Long(t *testing.T) {
 	const count, total, pause = 40, 4 * time.Hour, 20 * time.Second
 	const rounding = 2 * time.Minute // two steps of a strict window
 	jitter := func(_ int, spread time.Duration, r *rand.Rand) time.Duration {
-		return time.Duration(r.Int64N(int64(spread)))
+		return time.Duration(r.Int64N(int64(spread))).Truncate(time.Millisecond)
 	}
 	for name, change := range map[string]struct {
 		spread time.Duration
@@ -95,5 +96,25 @@ func TestChangingCount_InEveryCall_Long(t *testing.T) {
 				t.Errorf("%q: %d calls were admitted and %d count, want 450 and those of an hour", name, len(admitted), used)
 			}
 		})
+	}
+}
+
+// TestChangingPeriod_MemoryMatchesRedis_Long checks fixed windows, which are exact in both. Far more versions are in use than are kept.
+func TestChangingPeriod_MemoryMatchesRedis_Long(t *testing.T) {
+	redistest.Slow(t)
+	const count, pause = 10, 15 * time.Second
+	for seed := range uint64(12) {
+		spread := []time.Duration{10 * time.Minute, 2 * time.Hour}[seed%2]
+		var admitted [][]time.Duration
+		inEachStore(t, func(t *testing.T, l *ratelimit.Limiter) {
+			random := rand.New(rand.NewPCG(seed, 2))
+			admitted = append(admitted, callFor(t, l, 4*time.Hour, pause, func(int) []ratelimit.Limit {
+				extra := time.Duration(random.Int64N(int64(spread))).Truncate(time.Millisecond)
+				return []ratelimit.Limit{ratelimit.Per(count, time.Hour+extra).Fixed().Named("plan")}
+			}))
+		})
+		if inRedis, inMemory := admitted[0], admitted[1]; len(inRedis) > 4*count || !slices.Equal(inRedis, inMemory) {
+			t.Errorf("seed %d: Redis admitted the calls at %v, and memory those at %v", seed, inRedis, inMemory)
+		}
 	}
 }

@@ -136,44 +136,37 @@ func TestChangingPeriod_UpgradeDuringAnOutage(t *testing.T) {
 	})
 }
 
-// TestChangingPeriod_WindowKeepsItsEnd checks named fixed windows whose period is different in each call.
-func TestChangingPeriod_WindowKeepsItsEnd(t *testing.T) {
-	for name, period := range map[string]func(left time.Duration) time.Duration{
-		"until a deadline":         func(left time.Duration) time.Duration { return left },
-		"until a rounded deadline": func(left time.Duration) time.Duration { return left.Truncate(time.Minute) },
-		"about an hour":            func(left time.Duration) time.Duration { return time.Hour - left.Truncate(time.Second)/1000 },
-	} {
-		inEachStore(t, func(t *testing.T, l *ratelimit.Limiter) {
-			end := time.Now().Add(time.Hour)
-			limit := func() ratelimit.Limit { return ratelimit.Per(3, period(time.Until(end))).Fixed().Named("plan") }
-			for call, pause := range []time.Duration{1, 7, 2400, 100, 500, 300} {
-				time.Sleep(pause * time.Second)
-				if r := allow(t, l, "id", 1, limit()); r.Allowed != (call < 3) {
-					t.Errorf("%s: call %d: %+v", name, call, r)
-				}
-			}
-			time.Sleep(time.Until(end) + 2*time.Second)
-			end = end.Add(time.Hour)
-			if r := allow(t, l, "id", 1, limit()); r.Remaining != 2 {
-				t.Errorf("%s: after the end: %+v", name, r)
-			}
-		})
-	}
-}
-
-func TestChangingPeriod_StrictWindowHoldsUntilItsDeadline(t *testing.T) {
+// TestChangingPeriod_WindowKeepsItsStart checks a named fixed window whose period is a little different in each call.
+func TestChangingPeriod_WindowKeepsItsStart(t *testing.T) {
 	inEachStore(t, func(t *testing.T, l *ratelimit.Limiter) {
-		end, admitted := time.Now().Add(24*time.Hour), 0
-		for left := time.Until(end); left > time.Second; left = time.Until(end) {
-			if allow(t, l, "id", 1, ratelimit.Per(5, left).Strict().Named("plan")).Allowed {
-				admitted++
+		end := time.Now().Add(time.Hour)
+		limit := func() ratelimit.Limit { return ratelimit.Per(3, time.Hour-time.Until(end)/1000).Fixed().Named("plan") }
+		for call, pause := range []time.Duration{1, 7, 2400, 100, 500, 300} {
+			time.Sleep(pause * time.Second)
+			if r := allow(t, l, "id", 1, limit()); r.Allowed != (call < 3) {
+				t.Errorf("call %d: %+v", call, r)
 			}
-			time.Sleep(left / 5)
 		}
-		if admitted != 5 {
-			t.Errorf("%d calls were admitted, want 5", admitted)
+		time.Sleep(time.Until(end) + 2*time.Second)
+		if r := allow(t, l, "id", 1, limit()); r.Remaining != 2 {
+			t.Errorf("after the end: %+v", r)
 		}
 	})
+}
+
+// TestChangingPeriod_DropsOldRequestsAtAnyTime includes the time at which the old window has exactly one new period left.
+func TestChangingPeriod_DropsOldRequestsAtAnyTime(t *testing.T) {
+	for _, name := range []string{"fixed", "strict"} {
+		for _, pause := range []time.Duration{2 * time.Hour, 23*time.Hour - time.Minute, 23 * time.Hour, 23*time.Hour + time.Minute} {
+			inEachStore(t, func(t *testing.T, l *ratelimit.Limiter) {
+				allow(t, l, "id", 5, algorithms[name](ratelimit.Per(5, 24*time.Hour).Named("plan")))
+				time.Sleep(pause)
+				if r := allow(t, l, "id", 1, algorithms[name](ratelimit.PerHour(5).Named("plan"))); r.Remaining != 4 {
+					t.Errorf("%s after %v: %+v", name, pause, r)
+				}
+			})
+		}
+	}
 }
 
 // TestChangingCount_BucketKeepsItsDebt checks that a change within one period frees nothing, however old the usage is.
@@ -206,31 +199,25 @@ func TestGiveBack_AfterThePeriodChanged(t *testing.T) {
 }
 
 func TestSettle_AfterTheLimitChanged(t *testing.T) {
-	for name, limit := range map[string]func(end time.Time, call int64) ratelimit.Limit{
-		"deadline": func(end time.Time, _ int64) ratelimit.Limit { return ratelimit.Per(100, time.Until(end)).Fixed() },
-		"named deadline": func(end time.Time, _ int64) ratelimit.Limit {
-			return ratelimit.Per(100, time.Until(end)).Fixed().Named("plan")
+	for name, limit := range map[string]func(call int64) ratelimit.Limit{
+		"count of a fixed window":  func(call int64) ratelimit.Limit { return ratelimit.PerHour(98 + call).Fixed() },
+		"count of a strict window": func(call int64) ratelimit.Limit { return ratelimit.PerHour(98 + call).Strict() },
+		"period of a fixed window": func(call int64) ratelimit.Limit {
+			return ratelimit.Per(100, time.Duration(60-2*call)*time.Minute).Fixed()
 		},
-		"strict deadline": func(end time.Time, _ int64) ratelimit.Limit {
-			return ratelimit.Per(100, time.Until(end)).Strict().Named("plan")
-		},
-		"fixed": func(_ time.Time, call int64) ratelimit.Limit {
-			return ratelimit.PerHour(98 + call).Fixed().Named("plan")
-		},
-		"strict": func(_ time.Time, call int64) ratelimit.Limit {
-			return ratelimit.PerHour(98 + call).Strict().Named("plan")
+		"period of a strict window": func(call int64) ratelimit.Limit {
+			return ratelimit.Per(100, time.Duration(60-2*call)*time.Minute).Strict()
 		},
 	} {
 		for _, actual := range []int64{10, 80} {
 			inEachStore(t, func(t *testing.T, l *ratelimit.Limiter) {
-				end := time.Now().Add(time.Hour + time.Microsecond)
 				var results []ratelimit.Result
 				for call, cost := range []int64{1, 50, 1} {
-					results = append(results, allow(t, l, "id", cost, limit(end, int64(call))))
+					results = append(results, allow(t, l, "id", cost, limit(int64(call)).Named("plan")))
 					time.Sleep(2 * time.Minute)
 				}
 				err := l.Settle(t.Context(), results[1], actual)
-				if got := allow(t, l, "id", 1, limit(end, 2)).Remaining; err != nil || got != 97-actual {
+				if got := allow(t, l, "id", 1, limit(2).Named("plan")).Remaining; err != nil || got != 97-actual {
 					t.Errorf("%s: %d remaining, %v; want %d", name, got, err, 97-actual)
 				}
 			})
@@ -328,61 +315,13 @@ func TestOverdraft_AppliesToBothVersionsInUse(t *testing.T) {
 	})
 }
 
-func TestChangingPeriod_DeadlineMoves(t *testing.T) {
-	for _, name := range []string{"fixed", "strict"} {
-		for _, earlierCalls := range []int{2, 20} {
-			inEachStore(t, func(t *testing.T, l *ratelimit.Limiter) {
-				end := time.Now().Add(24 * time.Hour)
-				limit := func() ratelimit.Limit { return algorithms[name](ratelimit.Per(50, time.Until(end)).Named("plan")) }
-				for range earlierCalls {
-					allow(t, l, "id", 1, limit())
-					time.Sleep(time.Second)
-				}
-				end = time.Now().Add(3 * time.Hour)
-				for range 24 {
-					allow(t, l, "id", 1, limit())
-					time.Sleep(5 * time.Minute)
-				}
-				if got, want := peek(t, l, limit()).Remaining, int64(26-earlierCalls); got != want {
-					t.Errorf("%s: %d remaining, want %d", name, got, want)
-				}
-			})
-		}
-	}
-}
-
-func TestUnnamedLimit_UntilADeadline(t *testing.T) {
+func TestUnnamedLimit_IgnoresAWindowWithTheSameEnd(t *testing.T) {
 	inEachStore(t, func(t *testing.T, l *ratelimit.Limiter) {
-		end := time.Now().Add(time.Hour + time.Microsecond)
-		for window := range 2 {
-			for call := range 6 {
-				r := allow(t, l, "id", 1, ratelimit.Per(3, time.Until(end)).Fixed())
-				if r.Allowed != (call < 3) || r.ResetAfter != time.Until(end) {
-					t.Errorf("window %d, call %d: %+v", window, call, r)
-				}
-				time.Sleep(11 * time.Minute)
-			}
-			end = end.Add(70 * time.Minute)
-		}
-	})
-}
-
-func TestUnnamedLimit_UntilADeadlineDuringAnOutage(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		rdb, end := dialFake(t), time.Now().Add(time.Hour+time.Microsecond)
-		l := newLimiter(t, rdb, ratelimit.Options{})
-		limit := func() ratelimit.Limit { return ratelimit.Per(3, time.Until(end)).Fixed() }
-		for range 2 {
-			allow(t, l, "id", 1, limit())
-			time.Sleep(10 * time.Minute)
-		}
-		rdb.Close()
-		for call := range 3 {
-			r, err := l.Allow(t.Context(), "id", limit())
-			if err != nil || r.Source != ratelimit.SourceLocal || r.Allowed != (call == 0) || r.ResetAfter != time.Until(end) {
-				t.Errorf("call %d: %+v, %v", call, r, err)
-			}
-			time.Sleep(10 * time.Minute)
+		short := (time.Hour / 7).Round(time.Millisecond)
+		allow(t, l, "id", 10, ratelimit.PerHour(10).Fixed())
+		time.Sleep(time.Hour - short)
+		if r := allow(t, l, "id", 1, ratelimit.Per(10, short).Fixed()); r.Remaining != 9 {
+			t.Errorf("%+v", r)
 		}
 	})
 }

@@ -8,7 +8,7 @@ import (
 // usagesOf appends the usage of each limit of a call.
 func (id *identity) usagesOf(named []*usage, c *call, now time.Time) []*usage {
 	for i, l := range c.limits {
-		named = append(named, id.usage(l, c.buckets[i], c.answered, now))
+		named = append(named, id.usage(l, c.buckets[i], now))
 	}
 	return named
 }
@@ -42,13 +42,8 @@ func (id *identity) refund(named []*usage, costs []float64, charged, now time.Ti
 	for i, u := range id.versionsOf(named, now) {
 		owed = append(owed, max(0, -costs[i]-id.uncounted(u, now)))
 	}
-	for i, u := range id.versionsOf(named, now) {
-		date := charged
-		datedLater := u.memory() < named[i].memory() && named[i].sameDeadline(u, charged) // by carryOver
-		if datedLater && u.limit.FixedWindow {
-			date = now
-		}
-		u.refund(owed[0], date, now)
+	for _, u := range id.versionsOf(named, now) {
+		u.refund(owed[0], charged, now)
 		owed = owed[1:]
 	}
 }

@@ -20,7 +20,9 @@ type Limit struct {
 	Name string
 	// Count is the number of requests per Period. A token bucket allows a burst of Capacity in
 	// addition, so PerMinute(5) can allow 10 in one minute.
-	Count  int64
+	Count int64
+	// Period is a length of time, not the time until a deadline. That of a window must be whole
+	// milliseconds if it exceeds a second.
 	Period time.Duration
 	// Capacity is the largest burst. Default: Count.
 	Capacity int64
@@ -125,6 +127,9 @@ func (l Limit) bucket() (b bucket, err error) {
 		return b, option.Refuse(field(), "without requests", "the count must be at least 1")
 	case l.Period < time.Millisecond || l.Period > maxPeriod:
 		return b, option.Refuse("the period of "+field(), l.Period, "must be 1ms to 87600h")
+	case l.window() && l.Period > time.Second && l.Period%time.Millisecond != 0: // a shorter one may be a fraction such as time.Second/3
+		return b, option.Refuse("the period of "+field(), l.Period,
+			"a window needs a constant period of whole milliseconds; replace time.Until with a calendar limit such as PerCalendarDay")
 	case l.Capacity < 0:
 		return b, option.Refuse("the capacity of "+field(), l.Capacity, "must be at least 1, or 0 to use the count")
 	case l.FixedWindow && l.StrictWindow:

@@ -46,7 +46,7 @@ var allowScript = transport.NewScript("allow", allowSource()).Mergeable()
 // pay for creating those.
 func allowSource() string {
 	constants := lua.Library{}.With(lua.Constants{
-		Numbers: map[string]int64{"MAX_UNNAMED": maxUnnamed, "MAX_DEADLINES": maxDeadlines},
+		Numbers: map[string]int64{"MAX_UNNAMED": maxUnnamed},
 		Strings: map[string]string{
 			"KIND_BUCKET":   kindBucket,
 			"KIND_WINDOW":   kindWindow,

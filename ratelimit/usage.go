@@ -14,7 +14,7 @@ type usage struct {
 
 	used float64
 	at   time.Time // when used was computed for a bucket, or when a fixed window began
-	seen time.Time // when a call that changed the identity last named this version
+	seen time.Time // when a call that changed the identity last named this version, or the start of that call's fixed window
 	log  []logged  // the parts of used in a sliding window, oldest first
 
 	// For a bucket, since it was last full: the first charge that was refunded, and the total withheld from

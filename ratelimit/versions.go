@@ -9,19 +9,13 @@ import (
 // A limit whose numbers change has a usage for each version, and all are charged together. The rules are those of lookup.lua and
 // state.lua.
 
-const (
-	maxVersions  = 16              // of one limit, beside its fullest
-	deadlineSkew = 5 * time.Second // like clockSkew, for unnamed limits, which may well be different ones
-)
+const maxVersions = 16 // of one limit, beside its fullest
 
-// usage returns the current usage of a limit, which it adds if necessary. called is when the limit was first passed to the limiter.
-func (id *identity) usage(l Limit, b bucket, called, now time.Time) *usage {
+// usage returns the current usage of a limit, which it adds if necessary.
+func (id *identity) usage(l Limit, b bucket, now time.Time) *usage {
 	group := b.group()
 	var initial float64
 	u := id.find(group, b)
-	if u == nil && b.slot == noName && b.kind == kindWindow {
-		u = id.findSameDeadline(l, called, now)
-	}
 	if u == nil && b.slot == noName {
 		group, initial = id.unnamedGroup(b, now)
 		u = id.find(group, b)
@@ -41,9 +35,7 @@ func (id *identity) newVersion(group bucket, l Limit, b bucket, initial float64,
 	blank := usage{group: group, version: b, limit: l, at: now, seen: now}
 	fullest := blank
 	fullest.chargeUpTo(blank.capacity(), initial, now)
-	hasDeadline := id.hasFewDeadlines(group)
 	var source *usage
-	var sourceRank int
 	var share shareEstimate
 	for _, old := range id.usages {
 		if old.group != group {
@@ -56,37 +48,16 @@ func (id *identity) newVersion(group bucket, l Limit, b bucket, initial float64,
 			continue
 		}
 		carried := blank
-		sameDeadline := hasDeadline && blank.sameDeadline(old, now)
-		carried.carryOver(old, sameDeadline, now)
-		rank := blank.precision(old, sameDeadline, now)
-		betterSource := source != nil && carried.used == fullest.used && (rank > sourceRank || rank == sourceRank && old.isFuller(source))
-		if carried.used > fullest.used || betterSource {
+		carried.carryOver(old, now)
+		winsTie := source != nil && carried.used == fullest.used && blank.isBetterSource(old, source)
+		if carried.used > fullest.used || winsTie {
 			fullest = carried
 			source = old
-			sourceRank = rank
 		}
 	}
 	fullest.share = share
 	fullest.advance(now)
 	return fullest
-}
-
-// findSameDeadline returns the usage of an unnamed fixed window whose period was computed from a deadline, as with time.Until, or nil.
-func (id *identity) findSameDeadline(l Limit, called, now time.Time) *usage {
-	for _, u := range id.usages {
-		alike := u.group == u.version && u.version.slot == noName && u.version.kind == kindWindow && u.limit.Count == l.Count
-		if !alike {
-			continue
-		}
-		u.advance(now)
-		fractional := u.limit.Period.Microseconds()%1000 != 0 || l.Period.Microseconds()%1000 != 0
-		computed := fractional && u.limit.Period > 2*deadlineSkew
-		apart := u.at.Add(u.limit.Period).Sub(called.Add(l.Period)).Abs()
-		if u.used > 0 && computed && apart < deadlineSkew {
-			return u
-		}
-	}
-	return nil
 }
 
 // unnamedGroup returns the group of a new unnamed limit, and its initial use. Many of one kind are one limit with changing
@@ -150,6 +121,9 @@ func (id *identity) finish(named []*usage, now time.Time) {
 	inUse := 0
 	for _, u := range named {
 		u.seen = now
+		if u.limit.FixedWindow { // a full one records no further requests, so it must not displace a later window
+			u.seen = u.at
+		}
 		if u.used > 0 {
 			inUse++
 		}
@@ -164,7 +138,7 @@ func (id *identity) finish(named []*usage, now time.Time) {
 	var obsolete []*usage
 	for i, u := range id.usages {
 		affected := u.used == 0 || indexOfGroup(named, u) >= 0
-		if affected && !id.needs(i, now) {
+		if affected && !id.needs(i, slices.Contains(named, u), now) {
 			obsolete = append(obsolete, u)
 		}
 	}
@@ -173,7 +147,7 @@ func (id *identity) finish(named []*usage, now time.Time) {
 
 // needs reports whether a usage must be kept. While a version with a longer memory is in use, that memory applies, because
 // its use would otherwise be carried over again.
-func (id *identity) needs(index int, now time.Time) bool {
+func (id *identity) needs(index int, isNamed bool, now time.Time) bool {
 	u := id.usages[index]
 	idle := now.Sub(u.seen)
 	needed := u.used > 0 && idle <= u.memory()
@@ -184,7 +158,8 @@ func (id *identity) needs(index int, now time.Time) bool {
 			continue
 		}
 		fullest = fullest && u.isFuller(other)
-		if other.seen.After(u.seen) || other.seen.Equal(u.seen) && i > index {
+		isNewer := other.seen.After(u.seen) || other.seen.Equal(u.seen) && i > index
+		if isNewer && !isNamed {
 			newer++
 		}
 		outlasts := other.used > 0 && other.memory() > u.memory() && idle <= other.memory()

@@ -12,14 +12,12 @@
 --   refund(e, owed, chargedAt, level)   removes the part of a charge that still counts
 --   memory(e)                           returns the microseconds after which the entry has forgotten the call that last named it
 --   requests(e)                         returns {time in microseconds, count} for the requests that count, oldest first
---   carryOver(e, old, sameDeadline)     charges a new entry with the recent requests of another version
+--   carryOver(e, old)                   charges a new entry with the recent requests of another version
 --   describe(e, cost, answer)           appends its times to the result of decide
 --   lifetime(e, idle)                   returns the microseconds for which it must be stored
 --
 -- This file has what several of them share. now is the server's time in microseconds; see script.go.
 local floor, ceil, max, min = math.floor, math.ceil, math.max, math.min
-
-local SKEW = 60 -- seconds by which the callers' clocks may differ from the server's
 
 local function ageOf(e, time) return max(0, e.now - floor(time / e.unit)) end
 
@@ -40,30 +38,11 @@ local function isFuller(a, b)
   return later > 0 or later == 0 and a.algorithm.memory(a) > b.algorithm.memory(b)
 end
 
--- Compares the ends of a period of old and one of e, given their starts. Returns -1, 1, or 0 if clocks and steps can explain the difference.
-local function compareEnds(old, oldStart, e, start)
-  local period, oldPeriod = e.length * e.unit, old.length * old.unit
-  local later = oldStart + oldPeriod - (start + period)
-  if math.abs(later) <= min(period, oldPeriod, SKEW * 1e6) + old.unit then return 0 end
-  return later > 0 and 1 or -1
-end
-
--- Reports whether a period of e that starts at a time ends with that of another version, from its last use.
-local function hasSameDeadline(e, start, other)
-  return e.length and e.kind == other.kind and compareEnds(other, other.seen * other.unit, e, start) == 0
-end
-
--- The function carryOver of a window, which returns the age of the oldest request. If both periods were computed from one deadline,
--- the requests that would have counted until then keep their end.
-local function carryIntoWindow(e, old, sameDeadline)
+-- The function carryOver of a window. The requests keep their dates. Returns the age of the oldest that still counts.
+local function carryIntoWindow(e, old)
   local oldest = 0
   for _, request in ipairs(old.algorithm.requests(old)) do
-    local time, count = request[1], request[2]
-    local date = floor(time / e.unit)
-    local keepsEnd = sameDeadline and compareEnds(old, time, e, now) >= 0
-    if keepsEnd then date = max(date, floor((time + old.length * old.unit) / e.unit) - e.length) end
-
-    local age = max(0, e.now - date)
+    local age, count = ageOf(e, request[1]), request[2]
     if age < e.length then
       e.algorithm.charge(e, ceil(count), age)
       oldest = max(oldest, age)

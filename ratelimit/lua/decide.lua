@@ -16,7 +16,7 @@ local function uncounted(entries, e)
   return max(0, floor(most - count))
 end
 
--- Returns a cost to all entries of some groups. groups has the entry that the request names for each.
+-- Returns a cost to all entries of some groups.
 local function refund(state, groups, request)
   local count, since, hasBucket = -request.cost, state.refunded - request.refundedBefore, false
   local owed = {}
@@ -24,11 +24,8 @@ local function refund(state, groups, request)
     if groups[e.group] then owed[e] = max(0, count - uncounted(state.entries, e)) * e.each end
   end
   for e in pairs(owed) do
-    local named = groups[e.group]
-    local shorter = e.algorithm.memory(e) < named.algorithm.memory(named)
-    local datedLater = shorter and hasSameDeadline(named, request.chargedAt, e) -- by carryOver
     local level = e.index and since >= 0 and request.debts[e.index] - since * e.each or 0
-    e.algorithm.refund(e, owed[e], datedLater and now or request.chargedAt, level)
+    e.algorithm.refund(e, owed[e], request.chargedAt, level)
     hasBucket = hasBucket or e.kind == KIND_BUCKET
   end
   if hasBucket then state.refunded = (state.refunded + count) % 2^52 end
@@ -47,7 +44,7 @@ local function decide(key, stored, request)
   for slot, numbers in string.gmatch(request.limits, '([^,]+),([^,]+,[^,]+,[^,]+,[^,]+,[^,]+,)') do
     local e = lookup(state, request, slot, numbers, 0)
     limits[#limits + 1] = e
-    e.seen, e.index, groups[e.group] = e.now, #limits, e
+    e.seen, e.index, groups[e.group] = e.now, #limits, true
     passes = passes and (force or cost < 0 or e.debt + cost * e.each <= e.capacity)
   end
 

@@ -29,7 +29,7 @@ local function parseState(stored)
     string.gmatch(stored, '(([^,;]+),(%l),(%d+),(%d+),(%d+),(%d+),)(%d+),([%d:.]+),?(%d*);') do
     local e = newEntry(id, slot, kind, unit, n, u, capacity)
     e.at, e.debt = tonumber(at), tonumber(debt) or 0
-    e.seen = min(tonumber(seen) or e.at, e.now)
+    e.seen = tonumber(seen) or e.at
     if e.at > e.now then -- the clock was set back, so time continues from here
       e.at, e.seen, state.changed = e.now, e.now, true
     end
@@ -74,8 +74,7 @@ end
 
 -- Returns the text of a state, which is '' if nothing is left, and the microseconds for which it must be stored.
 local function formatState(state)
-  local texts, life, versions = {}, 0, {}
-  for _, e in pairs(state.entries) do versions[e.group] = (versions[e.group] or 0) + 1 end
+  local texts, life = {}, 0
   for id, e in pairs(state.entries) do
     local idle = (e.now - e.seen) * e.unit
     if e.kind == KIND_BUCKET and state.refunded > 0 then -- the total must outlive all refundable charges
@@ -83,8 +82,7 @@ local function formatState(state)
     end
     if mustKeep(state.entries, id, e, idle) then
       local debt = e.debt > 0 and e.algorithm.formatDebt and e.algorithm.formatDebt(e) or string.format('%d', e.debt)
-      local needsSeen = e.seen < e.at or e.seen > e.at and versions[e.group] > 1 -- the latter orders the versions of a fixed window
-      local seen = needsSeen and string.format(',%d', e.seen) or ''
+      local seen = e.seen < e.at and string.format(',%d', e.seen) or ''
       texts[#texts + 1] = id .. string.format('%d,', e.at) .. debt .. seen .. ';'
       if e.withheld and e.withheld > 0 and e.withheld < 2^52 then
         texts[#texts + 1] = '~' .. string.gsub(id, ',', '/') .. string.format('=%d=%d;', e.from, e.withheld)

@@ -19,7 +19,7 @@ local function fixedWindow()
     -- They are dated at its start.
     requests = function(e) return {{e.at * e.unit, e.debt}} end,
 
-    carryOver = function(e, old, sameDeadline) e.at = e.now - carryIntoWindow(e, old, sameDeadline) end,
+    carryOver = function(e, old) e.at = e.now - carryIntoWindow(e, old) end,
 
     describe = function(e, _, answer) answer[#answer + 1] = timeLeft(e, e.now - e.at) end,
 

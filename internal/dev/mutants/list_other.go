@@ -58,14 +58,9 @@ var otherMutants = []mutant{
 		test:  "TestPeek_AtAnotherPlanKeepsAnOverdraft$", in: "./ratelimit",
 	},
 	{
-		name:  "plan: periods that agree by chance are a deadline",
-		edits: []edit{{"ratelimit/lua/lookup.lua", "#deadlines <= MAX_DEADLINES", "true"}},
-		test:  "TestChangingPeriod_InEveryCall_Long/huge_jitter_fixed", in: "./ratelimit",
-	},
-	{
-		name:  "plan: a window forgets its deadline",
-		edits: []edit{{"ratelimit/lua/algorithm.lua", "if keepsEnd then", "if false then"}},
-		test:  "TestChangingPeriod_WindowKeepsItsEnd$", in: "./ratelimit",
+		name:  "plan: a full window displaces a later one in memory",
+		edits: []edit{{"ratelimit/versions.go", "u.seen = u.at", "u.seen = now"}},
+		test:  "TestChangingPeriod_MemoryMatchesRedis_Long$", in: "./ratelimit",
 	},
 	{
 		name:  "codec: a marshal method may replace invalid UTF-8",
