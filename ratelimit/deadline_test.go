@@ -11,24 +11,25 @@ import (
 	"github.com/go-nearside/nearside/ratelimit"
 )
 
-func TestLimit_RefusesAWindowUntilADeadline(t *testing.T) {
+func TestLimit_RefusesAPeriodUntilADeadline(t *testing.T) {
 	const left = 7*time.Hour - 177*time.Microsecond
 	inEachStore(t, func(t *testing.T, l *ratelimit.Limiter) {
 		limit := ratelimit.Per(5, left)
-		for _, window := range []ratelimit.Limit{limit.Fixed(), limit.Strict(), limit.Fixed().Named("plan"), limit.Fixed().Shadow()} {
-			r, err := l.Allow(t.Context(), "id", window)
+		for _, refused := range []ratelimit.Limit{limit, limit.Fixed(), limit.Strict(), limit.Fixed().Named("plan"), limit.Fixed().Shadow()} {
+			r, err := l.Allow(t.Context(), "id", refused)
 			if r.Allowed || !errors.As(err, new(*ratelimit.ConfigError)) || !strings.Contains(err.Error(), "PerCalendarDay") {
-				t.Errorf("%#v: %+v, %v", window, r, err)
+				t.Errorf("%#v: %+v, %v", refused, r, err)
 			}
 		}
 	})
 }
 
-func TestLimit_AcceptsFractionalPeriods(t *testing.T) {
-	third := ratelimit.Per(1, time.Second/3)
-	for _, limit := range []ratelimit.Limit{third, third.Fixed(), third.Strict(), ratelimit.Per(1, time.Hour/7)} {
-		if err := limit.Check(); err != nil {
-			t.Error(err)
+func TestLimit_AcceptsAnyQuotientOfAMinute(t *testing.T) {
+	for name, algorithm := range algorithms {
+		for n := time.Duration(1); n <= 1000; n++ {
+			if err := algorithm(ratelimit.Per(1, time.Minute/n)).Check(); err != nil {
+				t.Errorf("%s: %v", name, err)
+			}
 		}
 	}
 }
@@ -36,18 +37,18 @@ func TestLimit_AcceptsFractionalPeriods(t *testing.T) {
 // TestQuota_UntilADeadline runs the recipe in docs/limits.md.
 func TestQuota_UntilADeadline(t *testing.T) {
 	inEachStore(t, func(t *testing.T, l *ratelimit.Limiter) {
-		limit := ratelimit.Per(5, 30*24*time.Hour).Fixed()
-		for range 2 {
+		limit := ratelimit.Per(500, 90*24*time.Hour).Fixed()
+		for term := range 2 {
 			end := time.Now().Add(20 * 24 * time.Hour)
 			admitted := 0
 			for left := time.Until(end); left > time.Second; left = time.Until(end) {
-				if allow(t, l, fmt.Sprint("user ", end.Unix()), 1, limit).Allowed {
-					admitted++
+				if allow(t, l, "id", 100, limit).Allowed {
+					admitted += 100
 				}
 				time.Sleep(left / 5)
 			}
-			if admitted != 5 {
-				t.Errorf("%d calls were admitted, want 5", admitted)
+			if err := l.Reset(t.Context(), "id"); err != nil || admitted != 500 {
+				t.Errorf("term %d: %d were admitted, %v; want 500", term, admitted, err)
 			}
 		}
 	})

@@ -21,8 +21,8 @@ type Limit struct {
 	// Count is the number of requests per Period. A token bucket allows a burst of Capacity in
 	// addition, so PerMinute(5) can allow 10 in one minute.
 	Count int64
-	// Period is a length of time, not the time until a deadline. That of a window must be whole
-	// milliseconds if it exceeds a second.
+	// Period is a length of time, not the time until a deadline. Above ten seconds, it must be whole
+	// milliseconds.
 	Period time.Duration
 	// Capacity is the largest burst. Default: Count.
 	Capacity int64
@@ -91,6 +91,10 @@ func (l Limit) window() bool { return l.FixedWindow || l.StrictWindow }
 // maxPeriod is the longest supported period.
 const maxPeriod = 10 * 365 * 24 * time.Hour
 
+// maxFractionalPeriod is the longest period that may have a fraction of a millisecond, so that any quotient of time.Minute is valid.
+// A longer one usually comes from time.Until, and shrinks in each call.
+const maxFractionalPeriod = 10 * time.Second
+
 // maxExact is the largest integer that Lua represents exactly.
 const maxExact = 1 << 53
 
@@ -127,9 +131,9 @@ func (l Limit) bucket() (b bucket, err error) {
 		return b, option.Refuse(field(), "without requests", "the count must be at least 1")
 	case l.Period < time.Millisecond || l.Period > maxPeriod:
 		return b, option.Refuse("the period of "+field(), l.Period, "must be 1ms to 87600h")
-	case l.window() && l.Period > time.Second && l.Period%time.Millisecond != 0: // a shorter one may be a fraction such as time.Second/3
+	case l.Period > maxFractionalPeriod && l.Period%time.Millisecond != 0:
 		return b, option.Refuse("the period of "+field(), l.Period,
-			"a window needs a constant period of whole milliseconds; replace time.Until with a calendar limit such as PerCalendarDay")
+			"must be a constant in whole milliseconds; do not round the result of time.Until, but use a constant or a calendar limit such as PerCalendarDay")
 	case l.Capacity < 0:
 		return b, option.Refuse("the capacity of "+field(), l.Capacity, "must be at least 1, or 0 to use the count")
 	case l.FixedWindow && l.StrictWindow:
