@@ -27,7 +27,7 @@ func (u *usage) carryIntoWindow(old *usage, now time.Time) {
 	period := u.limit.Period
 	for _, part := range old.requests() {
 		date := earlier(part.last, part.first.Add(period/strictTicks)) // the old steps may be longer
-		if part.cost == 0 || now.Sub(date) >= period {
+		if part.cost == 0 || !u.endOf(date).After(now) {
 			continue
 		}
 		cost := math.Ceil(part.cost - rounding)
@@ -41,14 +41,19 @@ func (u *usage) carryIntoWindow(old *usage, now time.Time) {
 
 func earlier(a, b time.Time) time.Time { return slices.MinFunc([]time.Time{a, b}, time.Time.Compare) }
 
-// isBetterSource reports whether one version has better dates for u than another that carries over as much. One with the same period
-// has the exact dates. Of the others, the fullest is used: a copy may have later dates, which a longer period would extend.
-func (u *usage) isBetterSource(a, b *usage) bool {
-	aExact, bExact := a.memory() == u.memory(), b.memory() == u.memory()
+// isBetterCopy reports whether the copy a is better than b, which has as much use, given their sources. One with a hold keeps its
+// deadline, and one from the same period has the exact dates. Otherwise the fullest source is used: the others may be copies with later
+// dates, which a longer period would extend.
+func isBetterCopy(a, aSource, b, bSource *usage) bool {
+	aHeld, bHeld := a.hold != hold{}, b.hold != hold{}
+	if aHeld != bHeld {
+		return aHeld
+	}
+	aExact, bExact := aSource.memory() == a.memory(), bSource.memory() == b.memory()
 	if aExact != bExact {
 		return aExact
 	}
-	return a.isFuller(b)
+	return aSource.isFuller(bSource)
 }
 
 // isFuller reports whether a version is a better record than another: it has more requests, or they count longer. A copy therefore
@@ -61,7 +66,7 @@ func (u *usage) isFuller(other *usage) bool {
 }
 
 // firstEnd returns when the oldest request stops counting. The usage must not be zero.
-func (u *usage) firstEnd() time.Time { return u.requests()[0].last.Add(u.memory()) }
+func (u *usage) firstEnd() time.Time { return u.endOf(u.requests()[0].last) }
 
 // requests returns the use that counts, oldest first. That of a fixed window is dated at its start, and that of a bucket at its last call.
 func (u *usage) requests() []logged {

@@ -25,6 +25,9 @@ var calendarLua string
 //go:embed lua/state.lua
 var stateLua string
 
+//go:embed lua/deadline.lua
+var deadlineLua string
+
 //go:embed lua/lookup.lua
 var lookupLua string
 
@@ -56,6 +59,6 @@ func allowSource() string {
 			"MODE_FORCE":    modeForce,
 		},
 	})
-	general := constants.With(lua.Constants{}, algorithmLua, bucketLua, windowLua, strictLua, calendarLua, stateLua, lookupLua, decideLua)
+	general := constants.With(lua.Constants{}, algorithmLua, bucketLua, windowLua, strictLua, calendarLua, stateLua, deadlineLua, lookupLua, decideLua)
 	return "local function newDecide(now)\n" + general.Link("return decide") + "\nend\n" + constants.Link(batchLua)
 }

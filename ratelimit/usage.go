@@ -16,6 +16,7 @@ type usage struct {
 	at   time.Time // when used was computed for a bucket, or when a fixed window began
 	seen time.Time // when a call that changed the identity last named this version, or the start of that call's fixed window
 	log  []logged  // the parts of used in a sliding window, oldest first
+	hold hold
 
 	// For a bucket, since it was last full: the first charge that was refunded, and the total withheld from
 	// refunds.
@@ -47,26 +48,26 @@ func (u *usage) memory() time.Duration {
 // advance restores the capacity that has become available by now.
 func (u *usage) advance(now time.Time) {
 	l := &u.limit
-	switch passed := now.Sub(u.at); {
+	switch {
 	case l.Calendar.unit != "":
 		u.at = now
 		if !now.Before(u.end()) {
 			u.used = 0
 		}
 	case l.StrictWindow:
-		u.log = slices.DeleteFunc(u.log, func(part logged) bool { return now.Sub(part.last) >= l.Period })
+		u.log = slices.DeleteFunc(u.log, func(part logged) bool { return !u.endOf(part.last).After(now) })
 		u.used = 0
 		u.at = now
 		for _, part := range u.log {
 			u.used += part.cost
 		}
 	case !l.FixedWindow:
-		u.used = max(0, u.used-refill(*l, passed))
+		u.used = max(0, u.used-refill(*l, now.Sub(u.at)))
 		u.at = now
 		if u.used == 0 {
 			u.withheld = 0
 		}
-	case passed >= l.Period || u.used == 0:
+	case u.used == 0 || !u.endOf(u.at).After(now):
 		u.used = 0
 		u.at = now
 	}
@@ -152,10 +153,10 @@ func (u *usage) after(amount float64, now time.Time) (d time.Duration) {
 	case l.Calendar.unit != "":
 		return u.end().Sub(now)
 	case l.FixedWindow:
-		return l.Period - now.Sub(u.at)
+		return u.endOf(u.at).Sub(now)
 	case l.StrictWindow:
 		for i := 0; i < len(u.log) && amount > 0; i++ {
-			d = l.Period - now.Sub(u.log[i].last)
+			d = u.endOf(u.log[i].last).Sub(now)
 			amount -= u.log[i].cost
 		}
 		return d

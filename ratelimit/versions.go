@@ -1,6 +1,7 @@
 package ratelimit
 
 import (
+	"cmp"
 	"iter"
 	"slices"
 	"time"
@@ -20,11 +21,11 @@ func (id *identity) usage(l Limit, b bucket, now time.Time) *usage {
 		group, initial = id.unnamedGroup(b, now)
 		u = id.find(group, b)
 	}
-	if u != nil {
-		u.advance(now)
-		return u
+	if u == nil || id.hasNewDeadline(u, now) {
+		return id.add(id.newVersion(group, l, b, initial, now))
 	}
-	return id.add(id.newVersion(group, l, b, initial, now))
+	u.advance(now)
+	return u
 }
 
 // newVersion returns the usage of a new version of a limit: an initial use, or the most that another version carries over.
@@ -48,8 +49,9 @@ func (id *identity) newVersion(group bucket, l Limit, b bucket, initial float64,
 			continue
 		}
 		carried := blank
+		carried.hold = blank.holdFrom(old, now)
 		carried.carryOver(old, now)
-		winsTie := source != nil && carried.used == fullest.used && blank.isBetterSource(old, source)
+		winsTie := source != nil && carried.used == fullest.used && isBetterCopy(&carried, old, &fullest, source)
 		if carried.used > fullest.used || winsTie {
 			fullest = carried
 			source = old
@@ -121,17 +123,21 @@ func (id *identity) finish(named []*usage, now time.Time) {
 	inUse := 0
 	for _, u := range named {
 		u.seen = now
-		if u.limit.FixedWindow { // a full one records no further requests, so it must not displace a later window
-			u.seen = u.at
-		}
 		if u.used > 0 {
 			inUse++
 		}
 	}
-	if inUse == len(id.usages) {
-		return
+	if inUse < len(id.usages) {
+		id.removeObsolete(named, now)
 	}
+	for _, u := range named {
+		if u.limit.FixedWindow { // a full one records no further requests, so it must not displace a later window
+			u.seen = u.at
+		}
+	}
+}
 
+func (id *identity) removeObsolete(named []*usage, now time.Time) {
 	for _, u := range id.usages {
 		u.advance(now)
 	}
@@ -150,15 +156,20 @@ func (id *identity) finish(named []*usage, now time.Time) {
 func (id *identity) needs(index int, isNamed bool, now time.Time) bool {
 	u := id.usages[index]
 	idle := now.Sub(u.seen)
-	needed := u.used > 0 && idle <= u.memory()
+	isHeld := u.hold.to.After(now)
+	needed := u.used > 0 && (idle <= u.memory() || isHeld)
 	newer := 0
 	fullest := true
 	for i, other := range id.usages {
 		if other == u || other.group != u.group {
 			continue
 		}
+		isReplaced := other.version == u.version && i > index
+		if isReplaced {
+			return false
+		}
 		fullest = fullest && u.isFuller(other)
-		isNewer := other.seen.After(u.seen) || other.seen.Equal(u.seen) && i > index
+		isNewer := cmp.Or(other.seen.Compare(u.seen), cmp.Compare(other.memory(), u.memory()), cmp.Compare(i, index)) > 0
 		if isNewer && !isNamed {
 			newer++
 		}

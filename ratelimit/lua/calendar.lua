@@ -1,6 +1,5 @@
 -- A calendar period: a request adds 1 to the debt of the period that starts at the time n and lasts u units. See algorithm.lua.
 local function calendarPeriod()
-  local SKEW = 60 -- seconds by which the callers' clocks may differ from the server's
   local function memory(e) return (max(0, e.start + e.length - e.seen) + SKEW) * e.unit end
 
   return {

@@ -1,6 +1,7 @@
 -- The state of an identity is one string, which has these parts:
 --
 --   slot,kind,unit,n,u,capacity,at,debt[,seen];  for each limit in use; the first six are its id. seen defaults to at.
+--   id,at,debt,seen,from,to;                     instead, for a window with a hold. v0.7.0 skips it, and carries the usage over again.
 --   ~id=from=withheld;                           after a bucket with refunds, with slashes for the commas.
 --   !total;                                      the total of refunds, if a bucket has had any
 --
@@ -25,11 +26,12 @@ end
 -- Returns {entries by id, the total of refunds, whether it must be stored again}.
 local function parseState(stored)
   local state = {entries = {}, refunded = tonumber(string.match(stored, '!(%d+);$') or 0), changed = false}
-  for id, slot, kind, unit, n, u, capacity, at, debt, seen in
-    string.gmatch(stored, '(([^,;]+),(%l),(%d+),(%d+),(%d+),(%d+),)(%d+),([%d:.]+),?(%d*);') do
+  for id, slot, kind, unit, n, u, capacity, at, debt, seen, from, to in
+    string.gmatch(stored, '(([^,;]+),(%l),(%d+),(%d+),(%d+),(%d+),)(%d+),([%d:.]+),?(%d*),?(%d*),?(%d*);') do
     local e = newEntry(id, slot, kind, unit, n, u, capacity)
     e.at, e.debt = tonumber(at), tonumber(debt) or 0
     e.seen = tonumber(seen) or e.at
+    if to ~= '' and tonumber(to) > now then e.hold = {from = tonumber(from), to = min(tonumber(to), now + e.algorithm.memory(e))} end
     if e.at > e.now then -- the clock was set back, so time continues from here
       e.at, e.seen, state.changed = e.now, e.now, true
     end
@@ -46,6 +48,9 @@ local function parseState(stored)
   return state
 end
 
+-- Returns the end of the step in which a call last named an entry, in microseconds. Its start would rank long steps as older.
+local function namedBefore(e) return (e.seen + 1) * e.unit end
+
 local function isFullest(entries, e)
   for _, other in pairs(entries) do
     if other.group == e.group and other ~= e and not isFuller(e, other) then return false end
@@ -59,12 +64,13 @@ end
 local function mustKeep(entries, id, e, idle)
   local MAX_VERSIONS = 16
   local memory, newer = e.algorithm.memory(e), 0
-  local needed = e.debt > 0 and idle <= memory
+  local needed = e.debt > 0 and (idle <= memory or e.hold ~= nil)
   for otherID, other in pairs(e.unnamed and {} or entries) do
     if other.group == e.group and other ~= e then
-      local ahead = other.seen * other.unit - e.seen * e.unit
-      if not e.index and (ahead > 0 or ahead == 0 and otherID > id) then newer = newer + 1 end
+      local ahead = namedBefore(other) - namedBefore(e)
       local otherMemory = other.algorithm.memory(other)
+      local winsTie = otherMemory > memory or otherMemory == memory and otherID > id
+      if not e.index and (ahead > 0 or ahead == 0 and winsTie) then newer = newer + 1 end
       needed = needed or other.debt > 0 and otherMemory > memory and idle <= otherMemory
     end
   end
@@ -83,6 +89,7 @@ local function formatState(state)
     if mustKeep(state.entries, id, e, idle) then
       local debt = e.debt > 0 and e.algorithm.formatDebt and e.algorithm.formatDebt(e) or string.format('%d', e.debt)
       local seen = e.seen < e.at and string.format(',%d', e.seen) or ''
+      if e.hold then seen = string.format(',%d,%d,%d', min(e.seen, e.at), e.hold.from, e.hold.to) end
       texts[#texts + 1] = id .. string.format('%d,', e.at) .. debt .. seen .. ';'
       if e.withheld and e.withheld > 0 and e.withheld < 2^52 then
         texts[#texts + 1] = '~' .. string.gsub(id, ',', '/') .. string.format('=%d=%d;', e.from, e.withheld)

@@ -6,7 +6,7 @@ local function strictWindow()
     advance = function(e, passed, debt)
       for age, count in string.gmatch(debt, '(%d+):(%d+)') do
         age, count = age + passed, tonumber(count)
-        if age < e.length then
+        if stillCounts(e, age) then
           e.log[#e.log + 1] = {age, count}
           e.debt = e.debt + count
         end

@@ -4,7 +4,7 @@ local function fixedWindow()
     configure = function(e, _, u) e.length = u + 0 end,
 
     advance = function(e, passed)
-      if passed >= e.length or e.debt == 0 then e.at, e.debt = e.now, 0 end
+      if e.debt == 0 or not stillCounts(e, passed) then e.at, e.debt = e.now, 0 end
     end,
 
     charge = addDebt,

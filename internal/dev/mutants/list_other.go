@@ -58,6 +58,16 @@ var otherMutants = []mutant{
 		test:  "TestPeek_AtAnotherPlanKeepsAnOverdraft$", in: "./ratelimit",
 	},
 	{
+		name:  "plan: a window forgets its deadline",
+		edits: []edit{{"ratelimit/lua/lookup.lua", "holdFrom(carried, old)", "nil"}},
+		test:  "TestDeadline_AdmitsTheCountInEachTerm$", in: "./ratelimit",
+	},
+	{
+		name:  "plan: yesterday's version is used without a hold",
+		edits: []edit{{"ratelimit/lua/deadline.lua", "if not isIdle then", "if true then"}},
+		test:  "TestDeadline_SamePeriodAsYesterday$", in: "./ratelimit",
+	},
+	{
 		name:  "plan: a full window displaces a later one in memory",
 		edits: []edit{{"ratelimit/versions.go", "u.seen = u.at", "u.seen = now"}},
 		test:  "TestChangingPeriod_MemoryMatchesRedis_Long$", in: "./ratelimit",

@@ -1,0 +1,71 @@
+package ratelimit
+
+import "time"
+
+// clockSkew is the most by which two periods that were computed from one deadline can disagree about it.
+const clockSkew = time.Minute
+
+// A hold makes the requests since from count at least until to, in a window whose period was computed from a deadline. The rules are
+// those of deadline.lua. The zero value holds nothing.
+type hold struct{ from, to time.Time }
+
+// endOf returns when a request of the given date stops counting.
+func (u *usage) endOf(date time.Time) time.Time {
+	end := date.Add(u.memory())
+	if u.hold.to.After(end) && !date.Before(u.hold.from) {
+		return u.hold.to
+	}
+	return end
+}
+
+// isWindow reports whether a version is a fixed or strict window, excluding calendar limits.
+func (u *usage) isWindow() bool { return u.version.kind == kindWindow || u.version.kind == kindStrict }
+
+// holdFrom returns the hold that another version gives u.
+func (u *usage) holdFrom(old *usage, now time.Time) hold {
+	if !u.isWindow() || !old.isWindow() {
+		return hold{}
+	}
+	deadline := now.Add(u.limit.Period)
+	if old.hold.to.After(now) {
+		return hold{old.hold.from, earlier(old.hold.to, deadline)}
+	}
+
+	tolerance := min(u.limit.Period, clockSkew)
+	isLeftOver := old.limit.FixedWindow && old.seen.Before(old.at) // no call has named it since it reset
+	oldDeadline := old.seen.Add(old.limit.Period)
+	if isLeftOver || oldDeadline.Sub(deadline).Abs() > tolerance {
+		return hold{}
+	}
+	for _, part := range old.requests() {
+		end := old.endOf(part.last)
+		if part.cost == 0 || deadline.Sub(end) > tolerance {
+			continue
+		}
+		h := hold{part.first, earlier(end, deadline)}
+		if h.to.Sub(part.last) <= u.limit.Period {
+			break
+		}
+		return h
+	}
+	return hold{}
+}
+
+// hasNewDeadline reports whether a version was last named for an earlier deadline, such as at the same time yesterday.
+func (id *identity) hasNewDeadline(u *usage, now time.Time) bool {
+	isIdle := now.Sub(u.seen) > u.limit.Period
+	if !isIdle {
+		return false
+	}
+	for _, other := range id.usages {
+		namedSince := other.group == u.group && other.seen.After(u.seen)
+		if !namedSince {
+			continue
+		}
+		other.advance(now)
+		if other.used > 0 && u.holdFrom(other, now) != (hold{}) {
+			return true
+		}
+	}
+	return false
+}
