@@ -58,7 +58,7 @@ func (id *identity) hasNewDeadline(u *usage, now time.Time) bool {
 		return false
 	}
 	for _, other := range id.usages {
-		namedSince := other.group == u.group && other.seen.After(u.seen)
+		namedSince := other.group == u.group && other.version.kind == u.version.kind && other.seen.After(u.seen)
 		if !namedSince {
 			continue
 		}

@@ -156,22 +156,24 @@ func TestDeadline_HoldsDuringAnOutage(t *testing.T) {
 // TestDeadline_CoincidenceCostsOnePeriod changes a plan when the old window has exactly one new period left, as with a deadline.
 func TestDeadline_CoincidenceCostsOnePeriod(t *testing.T) {
 	const month = 30 * 24 * time.Hour
-	for _, period := range []time.Duration{time.Second, time.Hour, 24 * time.Hour} {
-		forEachWindow(t, func(t *testing.T, l *ratelimit.Limiter, plan func(int64, time.Duration) ratelimit.Limit) {
-			allow(t, l, "id", 5, plan(5, month))
-			time.Sleep(month - period)
-			r := allow(t, l, "id", 1, plan(5, period))
-			if r.Allowed || r.RetryAfter.Truncate(time.Millisecond) != period {
-				t.Errorf("%v: %+v", period, r)
-			}
-			time.Sleep(r.RetryAfter)
-			for call := range 3 {
-				if r := allow(t, l, "id", 1, plan(5, period)); r.Remaining != 4 {
-					t.Errorf("%v: call %d: %+v", period, call, r)
+	for _, before := range []string{"fixed", "strict"} {
+		for _, period := range []time.Duration{time.Second, time.Hour, 24 * time.Hour} {
+			forEachWindow(t, func(t *testing.T, l *ratelimit.Limiter, plan func(int64, time.Duration) ratelimit.Limit) {
+				allow(t, l, "id", 5, algorithms[before](ratelimit.Per(5, month).Named("plan")))
+				time.Sleep(month - period)
+				r := allow(t, l, "id", 1, plan(5, period))
+				if r.Allowed || r.RetryAfter.Truncate(time.Millisecond) != period {
+					t.Errorf("%s to %v: %+v", before, period, r)
 				}
-				time.Sleep(2 * period)
-			}
-		})
+				time.Sleep(r.RetryAfter)
+				for call := range 3 {
+					if r := allow(t, l, "id", 1, plan(5, period)); r.Remaining != 4 {
+						t.Errorf("%s to %v: call %d: %+v", before, period, call, r)
+					}
+					time.Sleep(2 * period)
+				}
+			})
+		}
 	}
 }
 

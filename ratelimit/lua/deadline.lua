@@ -31,7 +31,7 @@ local function hasNewDeadline(entries, e)
   local isIdle = (e.now - e.seen) * e.unit > e.algorithm.memory(e)
   if not isIdle then return false end
   for _, other in pairs(entries) do
-    local namedSince = other.group == e.group and namedBefore(other) > namedBefore(e)
+    local namedSince = other.group == e.group and other.kind == e.kind and namedBefore(other) > namedBefore(e)
     if namedSince and other.debt > 0 and holdFrom(e, other) then return true end
   end
   return false

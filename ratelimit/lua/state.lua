@@ -1,7 +1,7 @@
 -- The state of an identity is one string, which has these parts:
 --
 --   slot,kind,unit,n,u,capacity,at,debt[,seen];  for each limit in use; the first six are its id. seen defaults to at.
---   id,at,debt,seen,from,to;                     instead, for a window with a hold. v0.7.0 skips it, and carries the usage over again.
+--   id,at,debt,seen,from,to;                     for a window with a hold. It replaces the preceding part, which is for v0.7.0.
 --   ~id=from=withheld;                           after a bucket with refunds, with slashes for the commas.
 --   !total;                                      the total of refunds, if a bucket has had any
 --
@@ -78,6 +78,12 @@ local function mustKeep(entries, id, e, idle)
   return (needed or overdrawn) and (newer < MAX_VERSIONS or isFullest(entries, e))
 end
 
+-- Returns a window with a hold in the form that v0.7.0 reads during a rolling deploy: its requests are dated so that they end with it.
+local function formatWithoutHold(id, e)
+  local at = min(e.now, ceil(e.hold.to / e.unit) - e.length)
+  return id .. string.format(e.kind == KIND_STRICT and '%d,0:%d;' or '%d,%d;', at, e.debt)
+end
+
 -- Returns the text of a state, which is '' if nothing is left, and the microseconds for which it must be stored.
 local function formatState(state)
   local texts, life = {}, 0
@@ -89,7 +95,10 @@ local function formatState(state)
     if mustKeep(state.entries, id, e, idle) then
       local debt = e.debt > 0 and e.algorithm.formatDebt and e.algorithm.formatDebt(e) or string.format('%d', e.debt)
       local seen = e.seen < e.at and string.format(',%d', e.seen) or ''
-      if e.hold then seen = string.format(',%d,%d,%d', min(e.seen, e.at), e.hold.from, e.hold.to) end
+      if e.hold and e.debt > 0 then
+        texts[#texts + 1] = formatWithoutHold(id, e)
+        seen = string.format(',%d,%d,%d', min(e.seen, e.at), e.hold.from, e.hold.to)
+      end
       texts[#texts + 1] = id .. string.format('%d,', e.at) .. debt .. seen .. ';'
       if e.withheld and e.withheld > 0 and e.withheld < 2^52 then
         texts[#texts + 1] = '~' .. string.gsub(id, ',', '/') .. string.format('=%d=%d;', e.from, e.withheld)

@@ -15,7 +15,7 @@ import (
 )
 
 // runJobAndLimits prints whether a job ran, and the remaining quota of three limits after one request
-// and one refunded request.
+// and one refunded request, and that of useUntilDeadline.
 func runJobAndLimits(ctx context.Context, rdb *redis.Client) error {
 	locker, err := lock.New(rdb, lock.Options{Budget: 5 * time.Second})
 	if err != nil {
@@ -36,7 +36,15 @@ func runJobAndLimits(ctx context.Context, rdb *redis.Client) error {
 		err = errors.Join(err, first, second, limiter.GiveBack(ctx, refunded))
 		fmt.Print(" ", kept.Remaining)
 	}
-	return err
+	return errors.Join(err, useUntilDeadline(ctx, limiter))
+}
+
+// useUntilDeadline prints the remaining quota of a window with a hold. The version that gives the hold is too small to record its usage.
+func useUntilDeadline(ctx context.Context, limiter *ratelimit.Limiter) error {
+	_, first := limiter.Allow(ctx, "deadline", ratelimit.Per(1, time.Hour).Fixed().Named("trial"))
+	held, second := limiter.Allow(ctx, "deadline", ratelimit.Per(11, time.Hour-time.Second).Fixed().Named("trial"))
+	fmt.Print(" ", held.Remaining)
+	return errors.Join(first, second)
 }
 
 // The limits of exhaustLimits: each identity has one, with the given capacity.

@@ -341,7 +341,7 @@ func takeTurns(t *testing.T, released, command string, want func(turn int) strin
 }
 
 func shareJobsAndLimits(t *testing.T, released string) {
-	takeTurns(t, released, "coordinate", func(turn int) string { return fmt.Sprint(turn == 0, 9-turn, 9-turn, 9-turn) })
+	takeTurns(t, released, "coordinate", func(turn int) string { return fmt.Sprint(turn == 0, 9-turn, 9-turn, 9-turn, 9-turn) })
 	t.Run("merged and single decisions share limits", func(t *testing.T) {
 		server := redistest.Start(t)
 		var allowed [2]int
