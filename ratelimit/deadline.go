@@ -43,7 +43,8 @@ func (u *usage) holdFrom(old *usage, now time.Time) hold {
 			continue
 		}
 		h := hold{part.first, earlier(end, deadline)}
-		if h.to.Sub(part.last) <= u.limit.Period {
+		extends := h.to.Sub(part.last) > u.limit.Period
+		if !extends {
 			break
 		}
 		return h
@@ -58,7 +59,8 @@ func (id *identity) hasNewDeadline(u *usage, now time.Time) bool {
 		return false
 	}
 	for _, other := range id.usages {
-		namedSince := other.group == u.group && other.version.kind == u.version.kind && other.seen.After(u.seen)
+		isSibling := other.group == u.group && other.version.kind == u.version.kind
+		namedSince := isSibling && other.seen.After(u.seen)
 		if !namedSince {
 			continue
 		}

@@ -13,13 +13,13 @@ import (
 	"github.com/go-nearside/nearside/ratelimit"
 )
 
-// forEachWindow runs a test in each store for a fixed and a strict window, which plan returns.
+// forEachWindow runs a test in each store for a fixed and a strict window, which plan returns with a valid period.
 func forEachWindow(t *testing.T, test func(t *testing.T, l *ratelimit.Limiter, plan func(int64, time.Duration) ratelimit.Limit)) {
 	for _, name := range []string{"fixed", "strict"} {
 		t.Run(name, func(t *testing.T) {
 			inEachStore(t, func(t *testing.T, l *ratelimit.Limiter) {
 				test(t, l, func(count int64, period time.Duration) ratelimit.Limit {
-					return algorithms[name](ratelimit.Per(count, period).Named("plan"))
+					return algorithms[name](ratelimit.Per(count, period.Round(time.Millisecond)).Named("plan"))
 				})
 			})
 		})
@@ -38,7 +38,7 @@ func admitUntil(t *testing.T, l *ratelimit.Limiter, end time.Time, limit func(le
 }
 
 func TestDeadline_AdmitsTheCountInEachTerm(t *testing.T) {
-	for _, unit := range []time.Duration{time.Nanosecond, time.Second, time.Minute} {
+	for _, unit := range []time.Duration{time.Millisecond, time.Second, time.Minute} {
 		t.Run(unit.String(), func(t *testing.T) {
 			forEachWindow(t, func(t *testing.T, l *ratelimit.Limiter, plan func(int64, time.Duration) ratelimit.Limit) {
 				for term := range 2 {
@@ -186,7 +186,7 @@ func TestDeadline_RandomCallers_Long(t *testing.T) {
 			forEachWindow(t, func(t *testing.T, l *ratelimit.Limiter, plan func(int64, time.Duration) ratelimit.Limit) {
 				random := rand.New(rand.NewPCG(seed, 1))
 				upTo := func(d time.Duration) time.Duration { return time.Duration(random.Int64N(int64(d))) }
-				unit := []time.Duration{time.Nanosecond, time.Second, 30 * time.Second, time.Minute}[seed%4]
+				unit := []time.Duration{time.Millisecond, time.Second, 30 * time.Second, time.Minute}[seed%4]
 				term := []time.Duration{time.Hour, 24 * time.Hour, 30 * 24 * time.Hour}[seed%3]
 				end := time.Now()
 				for range 3 {
@@ -209,11 +209,11 @@ func TestDeadline_RandomCallers_Long(t *testing.T) {
 	}
 }
 
-func TestLimit_RefusesADeadlineExceptInANamedWindow(t *testing.T) {
+func TestLimit_RefusesAPeriodUntilADeadline(t *testing.T) {
 	const left = 7*time.Hour - 177*time.Microsecond
 	inEachStore(t, func(t *testing.T, l *ratelimit.Limiter) {
 		limit := ratelimit.Per(5, left)
-		for _, refused := range []ratelimit.Limit{limit, limit.Fixed(), limit.Strict(), limit.Named("plan"), limit.Fixed().Shadow()} {
+		for _, refused := range []ratelimit.Limit{limit, limit.Fixed(), limit.Strict(), limit.Fixed().Named("plan"), limit.Fixed().Shadow()} {
 			r, err := l.Allow(t.Context(), "id", refused)
 			if r.Allowed || !errors.As(err, new(*ratelimit.ConfigError)) || !strings.Contains(err.Error(), "PerCalendarDay") {
 				t.Errorf("%#v: %+v, %v", refused, r, err)
@@ -230,6 +230,42 @@ func TestLimit_AcceptsAnyQuotientOfAMinute(t *testing.T) {
 			}
 		}
 	}
+}
+
+// TestQuota_UntilADeadline runs the recipe in docs/limits.md.
+func TestQuota_UntilADeadline(t *testing.T) {
+	inEachStore(t, func(t *testing.T, l *ratelimit.Limiter) {
+		limit := ratelimit.Per(500, 90*24*time.Hour).Fixed()
+		for term := range 2 {
+			end := time.Now().Add(20 * 24 * time.Hour)
+			admitted := 0
+			for left := time.Until(end); left > time.Second; left = time.Until(end) {
+				if allow(t, l, "id", 100, limit).Allowed {
+					admitted += 100
+				}
+				time.Sleep(left / 5)
+			}
+			if err := l.Reset(t.Context(), "id"); err != nil || admitted != 500 {
+				t.Errorf("term %d: %d were admitted, %v; want 500", term, admitted, err)
+			}
+		}
+	})
+}
+
+// TestStoredWindow_UntilADeadlineCarriesOver checks the state that v0.7.0 stores for a period that is now refused.
+func TestStoredWindow_UntilADeadlineCarriesOver(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		rdb := dialFake(t)
+		l := newLimiter(t, rdb, ample)
+		state := fmt.Sprintf("plan,w,1,1,25199999823,5,%d,3;", time.Now().UnixMicro())
+		if err := rdb.Set(t.Context(), l.Key("id"), state, 7*time.Hour).Err(); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Hour)
+		if r := allow(t, l, "id", 1, ratelimit.Per(5, 24*time.Hour).Fixed().Named("plan")); r.Remaining != 1 {
+			t.Errorf("%+v", r)
+		}
+	})
 }
 
 // TestStoredWindow_KeepsItsDeadline checks the state that v0.7.0 stores for a deadline in seven hours.

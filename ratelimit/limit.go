@@ -21,8 +21,8 @@ type Limit struct {
 	// Count is the number of requests per Period. A token bucket allows a burst of Capacity in
 	// addition, so PerMinute(5) can allow 10 in one minute.
 	Count int64
-	// Period can be the time until a deadline only in a named window. Any other period above ten seconds
-	// must be whole milliseconds.
+	// Period is a length of time, not the time until a deadline. Above ten seconds, it must be whole
+	// milliseconds.
 	Period time.Duration
 	// Capacity is the largest burst. Default: Count.
 	Capacity int64
@@ -122,7 +122,6 @@ const strictTicks = 60
 func (l Limit) bucket() (b bucket, err error) {
 	l = l.complete()
 	field := func() string { return "the limit " + l.String() } // formatted only for an error
-	allowsDeadline := l.Name != "" && l.window()
 	switch {
 	case len(l.Name) > 64 || strings.ContainsFunc(l.Name, func(r rune) bool { return r < '!' || r > '~' || strings.ContainsRune(`,;"\%`, r) }):
 		return b, option.Refuse("the name of a limit", option.Quote(l.Name), `must be at most 64 visible ASCII characters, excluding , ; " \ %`)
@@ -132,9 +131,9 @@ func (l Limit) bucket() (b bucket, err error) {
 		return b, option.Refuse(field(), "without requests", "the count must be at least 1")
 	case l.Period < time.Millisecond || l.Period > maxPeriod:
 		return b, option.Refuse("the period of "+field(), l.Period, "must be 1ms to 87600h")
-	case !allowsDeadline && l.Period > maxFractionalPeriod && l.Period%time.Millisecond != 0:
+	case l.Period > maxFractionalPeriod && l.Period%time.Millisecond != 0:
 		return b, option.Refuse("the period of "+field(), l.Period,
-			"must be a constant in whole milliseconds; instead of rounding time.Until, use a calendar limit such as PerCalendarDay, or add Fixed and Named")
+			"must be a constant in whole milliseconds; do not round the result of time.Until, but use a constant or a calendar limit such as PerCalendarDay")
 	case l.Capacity < 0:
 		return b, option.Refuse("the capacity of "+field(), l.Capacity, "must be at least 1, or 0 to use the count")
 	case l.FixedWindow && l.StrictWindow:

@@ -1,6 +1,7 @@
--- A period from time.Until shrinks in each call, so its requests would become too old for it before the deadline. A window whose period
--- ends with that of an earlier version therefore gets a hold on the requests that count until then. A change of plan can end there by
--- coincidence, so a hold lasts for at most one period, changes no date, and extends no request beyond its end in the earlier version.
+-- A period that is rounded from time.Until passes validation. It shrinks in each call, so its requests would become too old for it before
+-- the deadline. A window whose period ends with that of an earlier version therefore gets a hold on the requests that count until then.
+-- A change of plan can end there by coincidence, so a hold lasts for at most one period, changes no date, and extends no request beyond
+-- its end in the earlier version.
 
 local function isWindow(e) return e.kind == KIND_WINDOW or e.kind == KIND_STRICT end
 
@@ -31,7 +32,8 @@ local function hasNewDeadline(entries, e)
   local isIdle = (e.now - e.seen) * e.unit > e.algorithm.memory(e)
   if not isIdle then return false end
   for _, other in pairs(entries) do
-    local namedSince = other.group == e.group and other.kind == e.kind and namedBefore(other) > namedBefore(e)
+    local isSibling = other.group == e.group and other.kind == e.kind
+    local namedSince = isSibling and namedBefore(other) > namedBefore(e)
     if namedSince and other.debt > 0 and holdFrom(e, other) then return true end
   end
   return false
