@@ -18,20 +18,23 @@ func (u *usage) endOf(date time.Time) time.Time {
 	return end
 }
 
-// isWindow reports whether a version is a fixed or strict window, excluding calendar limits.
-func (u *usage) isWindow() bool { return u.version.kind == kindWindow || u.version.kind == kindStrict }
-
 // holdFrom returns the hold that another version gives u.
 func (u *usage) holdFrom(old *usage, now time.Time) hold {
-	if !u.isWindow() || !old.isWindow() {
+	kind := u.version.kind
+	isWindow := kind == kindWindow || kind == kindStrict
+	if !isWindow || old.version.kind != kind {
 		return hold{}
 	}
 	deadline := now.Add(u.limit.Period)
+	tolerance := min(u.limit.Period, clockSkew)
 	if old.hold.to.After(now) {
+		isShorterPlan := old.hold.to.Sub(deadline) > tolerance
+		if isShorterPlan {
+			return hold{}
+		}
 		return hold{old.hold.from, earlier(old.hold.to, deadline)}
 	}
 
-	tolerance := min(u.limit.Period, clockSkew)
 	isLeftOver := old.limit.FixedWindow && old.seen.Before(old.at) // no call has named it since it reset
 	oldDeadline := old.seen.Add(old.limit.Period)
 	if isLeftOver || oldDeadline.Sub(deadline).Abs() > tolerance {
@@ -59,8 +62,7 @@ func (id *identity) hasNewDeadline(u *usage, now time.Time) bool {
 		return false
 	}
 	for _, other := range id.usages {
-		isSibling := other.group == u.group && other.version.kind == u.version.kind
-		namedSince := isSibling && other.seen.After(u.seen)
+		namedSince := other.group == u.group && other.seen.After(u.seen)
 		if !namedSince {
 			continue
 		}

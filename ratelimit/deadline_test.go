@@ -9,6 +9,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/alicebob/miniredis/v2"
+	"github.com/redis/go-redis/v9"
+
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 	"github.com/go-nearside/nearside/ratelimit"
 )
@@ -85,20 +88,63 @@ func TestDeadline_SamePeriodAsYesterday(t *testing.T) {
 	})
 }
 
+// TestDeadline_Moves checks that a postponed deadline frees nothing before its old date. An earlier one is a change to a shorter period,
+// which admits one more capacity.
 func TestDeadline_Moves(t *testing.T) {
-	for _, move := range []time.Duration{-20 * time.Hour, 20 * time.Hour} {
+	for move, want := range map[time.Duration]int{-7 * time.Hour: 5, time.Hour: 2, 20 * time.Hour: 2} {
 		forEachWindow(t, func(t *testing.T, l *ratelimit.Limiter, plan func(int64, time.Duration) ratelimit.Limit) {
 			end := time.Now().Add(24 * time.Hour)
 			for range 3 {
 				allow(t, l, "id", 1, plan(5, time.Until(end)))
-				time.Sleep(time.Hour)
+				time.Sleep(5 * time.Hour)
 			}
 			moved := end.Add(move)
 			earliest := end.Add(min(0, move))
-			if admitted := admitUntil(t, l, earliest, func(time.Duration) ratelimit.Limit { return plan(5, time.Until(moved)) }); admitted != 2 {
-				t.Errorf("by %v: %d more calls were admitted, want 2", move, admitted)
+			if admitted := admitUntil(t, l, earliest, func(time.Duration) ratelimit.Limit { return plan(5, time.Until(moved)) }); admitted != want {
+				t.Errorf("by %v: %d more calls were admitted, want %d", move, admitted, want)
 			}
 		})
+	}
+}
+
+func TestDeadline_DoesNotApplyToAShorterPlan(t *testing.T) {
+	forEachWindow(t, func(t *testing.T, l *ratelimit.Limiter, plan func(int64, time.Duration) ratelimit.Limit) {
+		allow(t, l, "id", 499, plan(500, 720*time.Hour))
+		time.Sleep(20 * time.Hour)
+		allow(t, l, "id", 1, plan(500, 700*time.Hour))
+		time.Sleep(100 * time.Hour)
+		for day := range int64(3) {
+			peeked := peek(t, l, plan(100, time.Minute))
+			if r := allow(t, l, "id", 1, plan(100+day, 24*time.Hour)); !r.Allowed || !peeked.Allowed {
+				t.Errorf("day %d: %+v after %+v", day, r, peeked)
+			}
+			time.Sleep(24 * time.Hour)
+		}
+	})
+}
+
+func TestDeadline_SurvivesAClockThatIsSetBack(t *testing.T) {
+	for _, name := range []string{"fixed", "strict"} {
+		server := miniredis.RunT(t)
+		rdb := redis.NewClient(&redis.Options{Addr: server.Addr()})
+		t.Cleanup(func() { _ = rdb.Close() })
+		began := time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
+		for _, call := range []struct {
+			at, left        time.Duration
+			cost, remaining int64
+		}{
+			{0, time.Hour, 9, 1},
+			{40 * time.Minute, 20 * time.Minute, 1, 0},
+			{40*time.Minute - 2*time.Second, 20 * time.Minute, 1, 0},
+			{-24 * time.Hour, 20 * time.Minute, 1, 0},
+			{-23 * time.Hour, 20 * time.Minute, 1, 9},
+		} {
+			server.SetTime(began.Add(call.at))
+			l := newLimiter(t, rdb, ample) // one that remembers no rejection
+			if r := allow(t, l, "id", call.cost, algorithms[name](ratelimit.Per(10, call.left).Named("plan"))); r.Remaining != call.remaining {
+				t.Errorf("%s at %v: %+v", name, call.at, r)
+			}
+		}
 	}
 }
 
@@ -154,20 +200,26 @@ func TestDeadline_HoldsDuringAnOutage(t *testing.T) {
 }
 
 // TestDeadline_CoincidenceCostsOnePeriod changes a plan when the old window has exactly one new period left, as with a deadline.
+// A change of the algorithm too is no deadline.
 func TestDeadline_CoincidenceCostsOnePeriod(t *testing.T) {
 	const month = 30 * 24 * time.Hour
 	for _, before := range []string{"fixed", "strict"} {
 		for _, period := range []time.Duration{time.Second, time.Hour, 24 * time.Hour} {
 			forEachWindow(t, func(t *testing.T, l *ratelimit.Limiter, plan func(int64, time.Duration) ratelimit.Limit) {
-				allow(t, l, "id", 5, algorithms[before](ratelimit.Per(5, month).Named("plan")))
+				monthly, limit := algorithms[before](ratelimit.Per(5, month).Named("plan")), plan(5, period)
+				allow(t, l, "id", 5, monthly)
 				time.Sleep(month - period)
-				r := allow(t, l, "id", 1, plan(5, period))
-				if r.Allowed || r.RetryAfter.Truncate(time.Millisecond) != period {
+				var wait time.Duration
+				if monthly.FixedWindow == limit.FixedWindow {
+					wait = period
+				}
+				r := allow(t, l, "id", 1, limit)
+				if r.RetryAfter.Truncate(time.Millisecond) != wait {
 					t.Errorf("%s to %v: %+v", before, period, r)
 				}
-				time.Sleep(r.RetryAfter)
+				time.Sleep(max(r.RetryAfter, r.ResetAfter))
 				for call := range 3 {
-					if r := allow(t, l, "id", 1, plan(5, period)); r.Remaining != 4 {
+					if r := allow(t, l, "id", 1, limit); r.Remaining != 4 {
 						t.Errorf("%s to %v: call %d: %+v", before, period, call, r)
 					}
 					time.Sleep(2 * period)

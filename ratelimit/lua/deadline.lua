@@ -3,15 +3,17 @@
 -- A change of plan can end there by coincidence, so a hold lasts for at most one period, changes no date, and extends no request beyond
 -- its end in the earlier version.
 
-local function isWindow(e) return e.kind == KIND_WINDOW or e.kind == KIND_STRICT end
-
 -- Returns the hold that another version gives e, or nil.
 local function holdFrom(e, old)
-  if not isWindow(e) or not isWindow(old) then return nil end
+  local isWindow = e.kind == KIND_WINDOW or e.kind == KIND_STRICT
+  if not isWindow or old.kind ~= e.kind then return nil end
   local period = (e.kind == KIND_STRICT and e.length - 1 or e.length) * e.unit
   local deadline, tolerance = now + period, min(period, SKEW * 1e6)
   local function newHold(from, to) return {from = floor(from / e.unit) * e.unit, to = min(to, deadline)} end
-  if old.hold then return newHold(old.hold.from, old.hold.to) end
+  if old.hold then
+    local isShorterPlan = old.hold.to > deadline + tolerance
+    return not isShorterPlan and newHold(old.hold.from, old.hold.to) or nil
+  end
 
   local isLeftOver = old.kind == KIND_WINDOW and old.seen < old.at -- no call has named it since it reset
   local oldDeadline = (old.seen + old.length) * old.unit
@@ -32,8 +34,7 @@ local function hasNewDeadline(entries, e)
   local isIdle = (e.now - e.seen) * e.unit > e.algorithm.memory(e)
   if not isIdle then return false end
   for _, other in pairs(entries) do
-    local isSibling = other.group == e.group and other.kind == e.kind
-    local namedSince = isSibling and namedBefore(other) > namedBefore(e)
+    local namedSince = other.group == e.group and namedBefore(other) > namedBefore(e)
     if namedSince and other.debt > 0 and holdFrom(e, other) then return true end
   end
   return false

@@ -31,7 +31,11 @@ local function parseState(stored)
     local e = newEntry(id, slot, kind, unit, n, u, capacity)
     e.at, e.debt = tonumber(at), tonumber(debt) or 0
     e.seen = tonumber(seen) or e.at
-    if to ~= '' and tonumber(to) > now then e.hold = {from = tonumber(from), to = min(tonumber(to), now + e.algorithm.memory(e))} end
+    if to ~= '' and tonumber(to) > now then
+      local setBack, latest = max(0, e.at - e.now) * e.unit, now + e.algorithm.memory(e) -- a hold follows a clock that was set back
+      e.hold = {from = tonumber(from) - setBack, to = min(tonumber(to), latest)}
+      state.changed = state.changed or tonumber(to) > latest
+    end
     if e.at > e.now then -- the clock was set back, so time continues from here
       e.at, e.seen, state.changed = e.now, e.now, true
     end
