@@ -14,6 +14,8 @@ import (
 //
 //   - a count and that many elements, which together are the reply that the call would get alone;
 //   - an error, which fails only that call.
+//
+// READONLY must fail the merged call instead, so that the connections are renewed and it is resent. It has written nothing then.
 func (s *Script) Mergeable() *Script {
 	s.mergeable = true
 	return s

@@ -72,8 +72,10 @@ reply = {}
 for i = 1, #keys do
   local ok, failure = pcall(run, keys[i], texts[i])
   if not ok then
+    local message = type(failure) == 'table' and failure.err or failure
+    if find(message, '^READONLY') then return {err = message} end
     length = length + 1
-    reply[length] = {err = type(failure) == 'table' and failure.err or failure}
+    reply[length] = {err = message}
   end
 end
 return reply

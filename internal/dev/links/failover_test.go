@@ -135,6 +135,34 @@ func TestFailover_OneReadOnlyReplyRenewsThePool(t *testing.T) {
 	}
 }
 
+// A merged script reports most errors for each key, where the pool does not see them.
+func TestFailover_MergedScriptLeavesTheDemotedPrimary(t *testing.T) {
+	const batch, limit = 8, 100
+	for _, algorithm := range []ratelimit.Limit{ratelimit.Per(limit, 24*time.Hour), ratelimit.Per(limit, 24*time.Hour).Strict()} {
+		e := newEndpoint(t, 0)
+		limiter, err := ratelimit.New(e.client(t, 60), "calls", ratelimit.Options{Budget: patience, Logger: discard})
+		must(t, err)
+		t.Cleanup(func() { must(t, limiter.Close()) })
+		allow := func(id string) []ratelimit.Result {
+			results, err := limiter.AllowMany(t.Context(), slices.Repeat([]ratelimit.Request{{ID: id, Limits: []ratelimit.Limit{algorithm}}}, batch))
+			must(t, err)
+			return results
+		}
+		eventually(t, "calls are merged", func() bool {
+			commands := e.old.Commands(t, func() { allow(time.Now().String()) })
+			return commands["eval"]+commands["evalsha"] == 1
+		})
+
+		e.promote(t, 0)
+		e.demote(t)
+		for i, r := range append(allow("customer"), allow("customer")...) {
+			if r.Err != nil || int(r.Remaining) != limit-1-i {
+				t.Errorf("call %d: %d remain, %v; want %d", i, r.Remaining, r.Err, limit-1-i)
+			}
+		}
+	}
+}
+
 // Concurrent calls of a limiter are merged into one script. A call that was resent must be counted once.
 func TestFailover_MergedCallsAreResentOnce(t *testing.T) {
 	const callers, limit = 50, 100

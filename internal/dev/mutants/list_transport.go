@@ -86,6 +86,11 @@ var transportMutants = []mutant{
 		test:  "TestFailover_ProcessThatOnlyReadsLeavesTheDemotedPrimary$", in: "./internal/dev/links",
 	},
 	{
+		name:  "pool: a merged script hides READONLY",
+		edits: []edit{{"ratelimit/lua/batch.lua", "find(message, '^READONLY')", "false"}},
+		test:  "TestFailover_MergedScriptLeavesTheDemotedPrimary$", in: "./internal/dev/links",
+	},
+	{
 		name:  "pool: a renewal reports failures to the application's Limiter",
 		edits: []edit{{"internal/transport/pool_conn.go", "options.Limiter = nil", ""}},
 		test:  "TestReconnect_LeavesAReplacedServer$", in: "./internal/dev/links",
