@@ -57,7 +57,7 @@ func isBetterCopy(a, aSource, b, bSource *usage) bool {
 }
 
 // isFuller reports whether a version is a better record than another: it has more requests, or they count longer. A copy therefore
-// does not replace its original, and the errors of repeated changes do not add up.
+// does not replace its original, which would add an error with each change.
 func (u *usage) isFuller(other *usage) bool {
 	if u.used != other.used || u.used == 0 {
 		return u.used > other.used

@@ -22,8 +22,8 @@ func callFor(t *testing.T, l *ratelimit.Limiter, total, pause time.Duration, lim
 	return admitted
 }
 
-// TestChangingPeriod_InEveryCall_Long checks that the errors of carrying usage over do not add up. The periods are an hour and up to a
-// spread, and the caller wants more than its limit.
+// TestChangingPeriod_InEveryCall_Long checks that the error of carrying usage over does not grow with each call. The periods are an hour
+// and up to a spread, and the caller wants more than its limit. Other seeds can lose a few more steps of a strict window in Redis.
 func TestChangingPeriod_InEveryCall_Long(t *testing.T) {
 	redistest.Slow(t)
 	const count, total, pause = 40, 4 * time.Hour, 20 * time.Second

@@ -7,7 +7,14 @@ const clockSkew = time.Minute
 
 // A hold makes the requests since from count at least until to, in a window whose period was computed from a deadline. The rules are
 // those of deadline.lua. The zero value holds nothing.
-type hold struct{ from, to time.Time }
+type hold struct {
+	from, to time.Time
+	isCut    bool // to the period; it would be given anew in each call, so even Peek keeps it
+}
+
+func newHold(from, to, deadline time.Time) hold {
+	return hold{from, earlier(to, deadline), to.After(deadline)}
+}
 
 // endOf returns when a request of the given date stops counting.
 func (u *usage) endOf(date time.Time) time.Time {
@@ -32,7 +39,7 @@ func (u *usage) holdFrom(old *usage, now time.Time) hold {
 		if isShorterPlan {
 			return hold{}
 		}
-		return hold{old.hold.from, earlier(old.hold.to, deadline)}
+		return newHold(old.hold.from, old.hold.to, deadline)
 	}
 
 	isLeftOver := old.limit.FixedWindow && old.seen.Before(old.at) // no call has named it since it reset
@@ -45,7 +52,7 @@ func (u *usage) holdFrom(old *usage, now time.Time) hold {
 		if part.cost == 0 || deadline.Sub(end) > tolerance {
 			continue
 		}
-		h := hold{part.first, earlier(end, deadline)}
+		h := newHold(part.first, end, deadline)
 		extends := h.to.Sub(part.last) > u.limit.Period
 		if !extends {
 			break

@@ -229,6 +229,27 @@ func TestDeadline_CoincidenceCostsOnePeriod(t *testing.T) {
 	}
 }
 
+// TestDeadline_CoincidenceCostsOnePeriodInPeek checks a caller that waits until Peek allows it, at any time near the end of an old window.
+func TestDeadline_CoincidenceCostsOnePeriodInPeek(t *testing.T) {
+	const month = 30 * 24 * time.Hour
+	for _, period := range []time.Duration{time.Second, time.Minute, time.Hour, 24 * time.Hour} {
+		for _, later := range []time.Duration{-5 * time.Hour, -time.Second / 2, 0, 5 * time.Hour} {
+			forEachWindow(t, func(t *testing.T, l *ratelimit.Limiter, plan func(int64, time.Duration) ratelimit.Limit) {
+				time.Sleep(3 * time.Hour) // into a step of the strict window
+				allow(t, l, "id", 5, plan(5, month))
+				time.Sleep(month - period + later)
+				first := peek(t, l, plan(5, period))
+				time.Sleep(first.RetryAfter)
+				second := peek(t, l, plan(5, period))
+				admitted := allow(t, l, "id", 1, plan(5, period)).Allowed
+				if first.RetryAfter.Truncate(time.Millisecond) > period || !second.Allowed || !admitted {
+					t.Errorf("%v, %v later: %+v after %+v", period, later, second, first)
+				}
+			})
+		}
+	}
+}
+
 // TestDeadline_RandomCallers_Long varies the rounding, the pauses, and the callers' clocks.
 func TestDeadline_RandomCallers_Long(t *testing.T) {
 	redistest.Slow(t)

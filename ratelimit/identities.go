@@ -98,8 +98,11 @@ func (id *identity) add(u usage) *usage {
 	return added
 }
 
-// revert removes the usages that the current call has added to the given number.
+// revert removes the usages that the current call has added to the given number, unless one has a hold that must be kept.
 func (id *identity) revert(known int) {
+	if slices.ContainsFunc(id.usages[known:], func(u *usage) bool { return u.hold.isCut }) {
+		return
+	}
 	id.usages = slices.Delete(id.usages, known, len(id.usages))
 	id.changed = false
 }

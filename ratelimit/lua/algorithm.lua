@@ -44,7 +44,7 @@ local function firstEnd(e)
 end
 
 -- Reports whether one version is a better record than another: it has more requests, or they count longer. Carrying over rounds dates
--- down, so a copy does not replace its original, and the errors of repeated changes do not add up.
+-- down, so a copy does not replace its original, which would add an error with each change.
 local function isFuller(a, b)
   local more = a.debt / a.each - b.debt / b.each
   if more ~= 0 or a.debt == 0 then return more > 0 end

@@ -3,13 +3,14 @@
 -- A change of plan can end there by coincidence, so a hold lasts for at most one period, changes no date, and extends no request beyond
 -- its end in the earlier version.
 
--- Returns the hold that another version gives e, or nil.
+-- Returns the hold that another version gives e, or nil. One that is cut to the period would be given anew in each call, so even
+-- MODE_PEEK stores it.
 local function holdFrom(e, old)
   local isWindow = e.kind == KIND_WINDOW or e.kind == KIND_STRICT
   if not isWindow or old.kind ~= e.kind then return nil end
   local period = (e.kind == KIND_STRICT and e.length - 1 or e.length) * e.unit
   local deadline, tolerance = now + period, min(period, SKEW * 1e6)
-  local function newHold(from, to) return {from = floor(from / e.unit) * e.unit, to = min(to, deadline)} end
+  local function newHold(from, to) return {from = floor(from / e.unit) * e.unit, to = min(to, deadline), isCut = to > deadline} end
   if old.hold then
     local isShorterPlan = old.hold.to > deadline + tolerance
     return not isShorterPlan and newHold(old.hold.from, old.hold.to) or nil

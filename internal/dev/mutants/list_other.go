@@ -54,7 +54,7 @@ var otherMutants = []mutant{
 	},
 	{
 		name:  "plan: Peek stores a version",
-		edits: []edit{{"ratelimit/lua/lookup.lua", " and request.mode ~= MODE_PEEK", ""}},
+		edits: []edit{{"ratelimit/lua/lookup.lua", "request.mode ~= MODE_PEEK", "true"}},
 		test:  "TestPeek_AtAnotherPlanKeepsAnOverdraft$", in: "./ratelimit",
 	},
 	{
