@@ -155,6 +155,8 @@ func (s *settings) check() error {
 		return option.Refuse("the Redis client", "a wrapper", "must be a *redis.Client or *redis.ClusterClient with Policy.WaitReplicas or WaitAOF, so that the wait reaches the node of the write")
 	case s.policy.LocalOnly && !s.defaultCodec:
 		return option.Refuse("Hooks.Codec", "set", "must be nil with Policy.LocalOnly, because the values are never encoded")
+	case s.policy.LocalOnly && s.values.Version != nil && !s.client.Local():
+		return option.Refuse("Hooks.Version", "set", "must be nil with Policy.LocalOnly, because Redis has no value whose version it could compare")
 	case s.policy.AuditRate > 0 && s.loader == nil:
 		return option.Refuse("Policy.AuditRate", s.policy.AuditRate, needsLoader)
 	case s.policy.AuditRate > 0 && s.policy.LocalOnly && s.values.Equal == nil:
@@ -358,10 +360,7 @@ func (c *clientState) enginePolicy(p Policy) base.Policy {
 
 // newCanary returns the unregistered cache that Check writes to.
 func (c *clientState) newCanary() (*typedCache[string, string], error) {
-	absent := func(context.Context, string) (string, error) { return "", ErrNotFound }
-	canary, err := build(c, keys.CanaryName, Single(absent), Policy{
-		TTL: time.Minute, NegativeTTL: Off, LocalTTL: Off, LeaseWait: Off, LoadTimeout: time.Second, Fallback: FallbackError,
-	})
+	canary, err := build[string, string](c, keys.CanaryName, nil, Policy{TTL: time.Minute, LocalTTL: Off, Fallback: FallbackError})
 	if err != nil {
 		return nil, err
 	}

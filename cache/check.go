@@ -107,7 +107,7 @@ func (c *checker) checkRedis(ctx context.Context) []Finding {
 	for _, r := range report.Restrictions {
 		found = append(found, findingOf(r))
 	}
-	if report.Servers > 1 && c.redis.Topology.SingleAddress {
+	if len(report.RunIDs) > 1 && c.redis.Topology.SingleAddress {
 		found = append(found, findingOf(transport.Sharded))
 	}
 	found = slices.Concat(found, c.checkBus(ctx), c.checkServer(ctx))
@@ -232,7 +232,7 @@ func (c *checker) checkRetention(ctx context.Context) (found []Finding, err erro
 	if policy := transport.EvictionPolicy(infos); policy != "" {
 		found = append(found, Finding{
 			SeverityWarning, fmt.Sprintf("the Redis maxmemory-policy is %s, but the caches %q are authoritative", policy, authoritative),
-			"once memory is full, their values disappear without an error", "open them on a Redis with noeviction",
+			"once it evicts keys, values disappear, and the caches that do not grant access return errors", "open them on a Redis with noeviction",
 		})
 	}
 	if c.redis.Read.OnlySnapshots(ctx) {
@@ -272,11 +272,6 @@ func (c *checker) checkClient() (found []Finding) {
 		return nil // the options of a *redis.Client that matter are set on our clone of it
 	}
 	o := cluster.Options()
-	if o.ReadOnly || o.RouteByLatency || o.RouteRandomly {
-		found = append(found, Finding{
-			SeverityWarning, "the Redis client reads from replicas", "a lagging replica can return invalidated values", "unset ReadOnly, RouteByLatency and RouteRandomly",
-		})
-	}
 	const most = 10 * time.Second // more than any default of go-redis
 	if o.ReadTimeout <= 0 || o.ReadTimeout > most {
 		found = append(found, Finding{

@@ -20,11 +20,15 @@ type Client struct {
 // Open returns a Client for a Redis client, which it neither changes nor closes. It does not wait
 // for Redis, and succeeds even if Redis is unavailable.
 //
-// Any redis.UniversalClient works except a Ring, which moves keys when a shard fails. Use
+// Any redis.UniversalClient works except a Ring, which moves keys when a shard fails, and a cluster
+// client that reads from replicas, which return invalidated values. Use
 // Config.Telemetry instead of go-redis hooks to observe the cache: hooks do not get the caller's
 // context, and those of a cluster client miss the commands that go directly to the nodes.
 func Open(rdb redis.UniversalClient, config Config) (*Client, error) {
 	err := transport.Validate(rdb)
+	if err == nil {
+		err = transport.ValidateReads(rdb)
+	}
 	if e, ok := errors.AsType[*ConfigError](err); ok && e.Value == "nil" {
 		e.Remedy += "; to run without Redis, use cache.OpenLocal"
 	}

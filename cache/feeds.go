@@ -14,15 +14,20 @@ import (
 
 func (c *core) NoteSource()                   { c.repair.HasSource.Store(true) }
 func (c *core) Normalizes() bool              { return c.normalizes }
-func (c *core) Hide()                         { c.hidden.Store(true) }
 func (c *core) WrappedEngine() *engine.Engine { return c.Engine }
+
+func (c *core) Hide() {
+	c.hidden.Store(true)
+	c.client.changeSuspensions(func() {})
+}
 
 func (c *clientState) WatchReloads() { c.rt.WatchesReloads.Store(true) }
 
-// suspension is a set of caches that are off, because this process does not receive their invalidations.
+// suspension is a set of caches whose invalidations do not arrive.
 type suspension struct {
 	caches []*core
 	tagged bool // also all caches with tags
+	off    bool // they serve nothing; otherwise they serve entries up to the age of Config.DegradedTTL
 }
 
 func (s *suspension) covers(cache *core) bool {
@@ -31,7 +36,14 @@ func (s *suspension) covers(cache *core) bool {
 }
 
 func (c *clientState) Suspend(caches []cachehook.Cache, tagged bool) (resume func()) {
-	s := &suspension{tagged: tagged}
+	return c.suspend(caches, &suspension{tagged: tagged, off: true})
+}
+
+func (c *clientState) LimitAges(caches []cachehook.Cache, tagged bool) (resume func()) {
+	return c.suspend(caches, &suspension{tagged: tagged})
+}
+
+func (c *clientState) suspend(caches []cachehook.Cache, s *suspension) (resume func()) {
 	for _, cache := range caches {
 		s.caches = append(s.caches, cache.(*core))
 	}
@@ -53,8 +65,22 @@ func (c *clientState) changeSuspensions(change func()) {
 }
 
 func (c *clientState) applySuspensionsLocked(cache *core) {
-	covered := slices.ContainsFunc(c.suspensions, func(s *suspension) bool { return s.covers(cache) })
-	cache.Modes.SetSuspended(covered)
+	off := false
+	var localAge, storedAge time.Duration
+	limitable := !cache.Kind.Authoritative && !cache.hidden.Load() // a wrapped function watches its feed itself
+	for _, s := range c.suspensions {
+		switch {
+		case s.off:
+			off = off || s.covers(cache)
+		case limitable && s.covers(cache):
+			localAge = c.config.DegradedTTL
+			storedAge = c.config.DegradedTTL
+		case limitable && cache.Kind.Tracked: // unlike a local hit, a read of the store checks the age of the inner entries
+			localAge = c.config.DegradedTTL
+		}
+	}
+	cache.Modes.SetSuspended(off)
+	cache.Tiers.LimitAge(localAge, storedAge)
 }
 
 // reportWasteFor is how long Check reports entries that were invalidated constantly.

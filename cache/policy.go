@@ -158,11 +158,11 @@ type Policy struct {
 	// Default: 100,000.
 	LocalEntries int64
 
-	// MaxValueBytes is the largest encoded size that is cached. Larger values are returned uncached and
-	// counted in [Stats].TooLarge. A value that cannot be transferred within the Redis timeouts bypasses
-	// Redis regardless of this limit.
+	// MaxValueBytes is the largest encoded size that is stored. Larger values are returned uncached and
+	// counted in [Stats].TooLarge, because their transfer delays all other calls. It does not limit reads. A
+	// value that cannot be transferred within the Redis timeouts bypasses Redis regardless of this limit.
 	//
-	// Default: 512 MiB, the Redis limit. Range: up to 512 MiB.
+	// Default: 64 MiB. Range: up to 512 MiB, the Redis limit.
 	MaxValueBytes int64
 
 	// CompressAbove is the encoded size from which Redis values are compressed with Zstandard. Compression
@@ -269,7 +269,7 @@ func (p Policy) withDefaults() (Policy, error) {
 		option.Duration("Policy.LoadTimeout", &p.LoadTimeout, 10*time.Second, option.Range{Min: minTTL, Max: maxTTL}),
 		option.Duration("Policy.LeaseTTL", &p.LeaseTTL, 3*time.Second, option.Range{Min: 100 * time.Millisecond, Max: time.Hour}),
 		option.Count("Policy.LocalBytes", &p.LocalBytes, 64<<20, 1<<40),
-		option.Count("Policy.MaxValueBytes", &p.MaxValueBytes, 512<<20, 512<<20),
+		option.Count("Policy.MaxValueBytes", &p.MaxValueBytes, 64<<20, 512<<20),
 		option.Count("Policy.LocalEntries", &p.LocalEntries, 100_000, 100_000_000),
 		p.applyAudit(),
 	)

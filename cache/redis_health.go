@@ -28,21 +28,28 @@ type redisHealth struct {
 	loads, fills, outOfMemory uint64 // earlier readings of the counters
 }
 
-// logOutages logs changes in the state of Redis since its last call.
-func (h *redisHealth) logOutages(caches []*core) {
+// logOutages logs changes in the state of Redis since its last call. refusal is that of store.Redis.
+func (h *redisHealth) logOutages(caches []*core, refusal error) {
 	var loads, fills uint64
 	for _, cache := range caches {
 		loads += cache.Counters.Degraded.Load()
 		fills += cache.Counters.Fills.Load()
 	}
-	if h.read.OpenBreakers() == 0 {
+	switch {
+	case refusal != nil:
+		if h.down.Fail() {
+			h.log.Warn("nearside: reads do not use Redis because it refuses writes, and so invalidations; Policy.Fallback applies", "error", refusal)
+		}
+	case h.read.OpenBreakers() > 0:
+		if h.down.Fail() {
+			h.log.Warn("nearside: reads do not use Redis because the circuit breaker is open; Policy.Fallback applies", "error", h.read.Failure())
+		}
+	default:
 		if s, report := h.down.Recover(); report {
 			// The total falls when a cache is closed.
 			h.log.Warn("nearside: reads use Redis again", "after", s.Duration.String(), "fallback_loads", loads-min(loads, h.loads))
 		}
 		h.loads = loads
-	} else if h.down.Fail() {
-		h.log.Warn("nearside: reads do not use Redis because the circuit breaker is open; Policy.Fallback applies", "error", h.read.Failure())
 	}
 	outOfMemory := h.errors[transport.OOM].Load()
 	if outOfMemory > h.outOfMemory {

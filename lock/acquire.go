@@ -187,6 +187,8 @@ func (t *tally) failure(ctx context.Context) error {
 		return fmt.Errorf("%w: %w", ErrUnknown, ctx.Err())
 	case t.of[outcomeUnknown] > 0:
 		return fmt.Errorf("%w: %w", ErrUnknown, t.err)
+	case t.of[outcomeRestarted] > 0 && t.nodes == 1:
+		return errRestarted
 	case t.of[outcomeRestarted] > 0:
 		return fmt.Errorf("%w: %d of %d servers started less than a TTL ago and cannot vote", ErrUnavailable, t.of[outcomeRestarted], t.nodes)
 	case t.err != nil:

@@ -14,7 +14,8 @@
 // A lock expires after its TTL, so a paused process can resume while another one holds it.
 //
 //   - [Lease.Context] is canceled before the lock expires, even if Redis is unreachable or the machine
-//     was suspended. If Redis loses the lock, it is canceled at the next renewal.
+//     was suspended. If Redis loses the lock, it is canceled at the next renewal. A server that
+//     restarts without its locks grants none for 10 seconds, so that they get no second holder.
 //   - [Lease.Fence] increases with each lease of a name. A resource that rejects lower fences is safe
 //     from late writes.
 //   - ErrBusy means that the lock has another holder. ErrUnknown means that Redis did not reply.
@@ -46,7 +47,7 @@
 // With the default namespace, a Redis user needs:
 //
 //	ACL SETUSER app on >secret resetchannels ~nearside:l:* &nearside:l:* -@all
-//	  +get +set +del +pttl +pexpire +time +eval +evalsha +publish +subscribe
+//	  +get +set +del +pttl +pexpire +time +eval +evalsha +publish +subscribe +info
 //
-// Redlock and the eviction warning for jobs also need +info.
+// Without +info, a Locker notices neither a restart nor evictions, and Redlock does not work.
 package lock

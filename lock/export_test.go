@@ -59,3 +59,6 @@ func (l *Locker) ReleaseUnanswered(name string) bool {
 	p, err := l.spec("", name)
 	return err == nil && l.releaseOne(l.nodes[0], &release{spec: p, owner: newOwner()})
 }
+
+// AwaitFirstServers waits until the locker has asked which servers are running.
+func (l *Locker) AwaitFirstServers() { <-l.nodes[0].first.listed }

@@ -40,7 +40,11 @@ func TestFence_IncreasesAfterDataLoss(t *testing.T) {
 	}{
 		{"the fence", func() { server.Admin().Del(t.Context(), fenceKey) }},
 		{"everything", func() { server.Admin().FlushAll(t.Context()) }},
-		{"in a restart", func() { server.Kill(t); server.RestartEmpty(t) }},
+		{"in a restart", func() {
+			server.Kill(t)
+			server.RestartEmpty(t)
+			l = newLocker(t, server.Client(t), l.Options()) // the earlier one would wait for the holders
+		}},
 		{"clock set back", func() { last += 1e9; server.Admin().Set(t.Context(), fenceKey, fmt.Sprint(last, " 00"), time.Hour) }},
 	} {
 		t.Run(loss.name, func(t *testing.T) {

@@ -55,11 +55,13 @@ func (l *Locker) runJob(ctx context.Context, j job, acquire acquireFunc, work fu
 	held, end := lease.bind(ctx)
 	defer end()
 	l.warnOfEviction(held)
-	a := l.checkJob(held, j, lease.owner, called)
+	a := l.startJob(held, j, lease.owner, called)
 	for a.err != nil && !isPermanent(a.err) && retry.Sleep(held.Done(), releaseEvery) { // the lease expires if Redis stays down
-		a = l.checkJob(held, j, lease.owner, called)
+		a = l.startJob(held, j, lease.owner, called)
 	}
 	switch {
+	case errors.Is(a.err, transport.ErrEvicted):
+		return false, opError("once", j.name, fmt.Errorf("%w: the job may have run already: %w", ErrUnavailable, a.err))
 	case a.err != nil:
 		return false, opError("once", j.name, fmt.Errorf("%w: %w", ErrUnknown, errors.Join(a.err, held.Err())))
 	case a.outcome == outcomeEnded:
@@ -76,6 +78,15 @@ func (l *Locker) runJob(ctx context.Context, j job, acquire acquireFunc, work fu
 		lease.releaseArgs.keep = a.left
 	}
 	return ran, err
+}
+
+// startJob is checkJob for the holder of the lock. It fails if the record of a completion may have been evicted.
+func (l *Locker) startJob(ctx context.Context, j job, owner string, called time.Time) response {
+	a := l.checkJob(ctx, j, owner, called)
+	if a.outcome == outcomeHeld {
+		a.err = l.evictions.Check(ctx, l.nodes[0].calls)
+	}
+	return a
 }
 
 // checkJob runs lua/job.lua for a call made at the given time.
@@ -98,7 +109,7 @@ func (l *Locker) warnOfEviction(ctx context.Context) {
 	}
 	infos, err := l.nodes[0].calls.Info(ctx, "memory")
 	if policy := transport.EvictionPolicy(infos); policy != "" {
-		l.options.Logger.Warn("nearside: Redis may evict the completion records of jobs, which then run again; "+transport.EvictionRule, "policy", policy)
+		l.options.Logger.Warn("nearside: Redis may evict the completion records of jobs, after which no job starts; "+transport.EvictionRule, "policy", policy)
 	} else if err != nil {
 		l.evictionChecked.Store(false)
 	}

@@ -23,7 +23,10 @@ type copier struct {
 
 // acquireArgs identifies an acquire by its argument count: evalsha, the script, 3, its keys and the five in
 // acquire.lua.
-const acquireArgs = 11
+const acquireArgs = 13
+
+// sentArg is the position of the time at which it was sent.
+const sentArg = 10
 
 func (c *copier) DialHook(next redis.DialHook) redis.DialHook { return next }
 
@@ -98,10 +101,10 @@ func TestAcquire_DelayedDuplicateTakesNoLock(t *testing.T) {
 	server.Admin().Del(t.Context(), memory)
 	for i, args := range copies.sent { // as if 11 s had passed
 		var sent int64
-		if _, err := fmt.Sscan(fmt.Sprint(args[acquireArgs-1]), &sent); err != nil {
+		if _, err := fmt.Sscan(fmt.Sprint(args[sentArg]), &sent); err != nil {
 			t.Fatal(err)
 		}
-		copies.sent[i][acquireArgs-1] = sent - 11e6
+		copies.sent[i][sentArg] = sent - 11e6
 	}
 	free("after its records expired")
 }
@@ -118,7 +121,7 @@ func TestAcquire_DelayedRetryTakesNoLock(t *testing.T) {
 		t.Fatal("the other owner's release failed")
 	}
 	for _, args := range copies.sent {
-		args[acquireArgs-1] = server.Admin().Time(t.Context()).Val().UnixMicro()
+		args[sentArg] = server.Admin().Time(t.Context()).Val().UnixMicro()
 	}
 	mustRelease(t, lease)
 	sent := copies.resend(t, server.Admin())

@@ -20,17 +20,19 @@ import (
 
 // Locker acquires distributed locks. Create one per process and Redis deployment.
 type Locker struct {
-	options Options
-	prefix  string
-	channel string
-	nodes   []*node // one, or those of a Redlock
-	cluster bool    // the keys of a lock must share a slot
-	ttl     string  // formatted for the scripts
-	waiters waiters
-	stats   counters
-	tracing tracing
+	options      Options
+	prefix       string
+	channel      string
+	nodes        []*node // one, or those of a Redlock
+	cluster      bool    // the keys of a lock must share a slot
+	ttl          string  // formatted for the scripts
+	restartDelay string  // the same
+	waiters      waiters
+	stats        counters
+	tracing      tracing
 
 	evictionChecked atomic.Bool
+	evictions       transport.Evictions
 
 	open       context.Context // canceled when Close begins
 	cancelOpen context.CancelFunc
@@ -75,12 +77,13 @@ func newLocker(rdbs []redis.UniversalClient, options Options) (*Locker, error) {
 		return nil, fmt.Errorf("lock: %w", err)
 	}
 	l := &Locker{
-		options: options,
-		prefix:  option.Escape(options.Namespace) + ":l:",
-		ttl:     transport.Millis(options.TTL),
-		ended:   make(chan struct{}),
-		leases:  map[*Lease]struct{}{},
-		waiters: waiters{byKey: perkey.New(newContender)},
+		options:      options,
+		prefix:       option.Escape(options.Namespace) + ":l:",
+		ttl:          transport.Millis(options.TTL),
+		restartDelay: "0",
+		ended:        make(chan struct{}),
+		leases:       map[*Lease]struct{}{},
+		waiters:      waiters{byKey: perkey.New(newContender)},
 	}
 	l.open, l.cancelOpen = context.WithCancel(context.Background())
 	l.tracing, err = l.observe()
@@ -92,6 +95,11 @@ func newLocker(rdbs []redis.UniversalClient, options Options) (*Locker, error) {
 		n := newNode(rdb, options.Budget)
 		l.nodes = append(l.nodes, n)
 		l.cluster = l.cluster || n.calls.Clustered()
+	}
+	if len(l.nodes) == 1 {
+		n := l.nodes[0]
+		l.restartDelay = transport.Millis(options.restartDelay())
+		l.work.Go(func() { n.first.list(l.open, n.calls, l.prefix) })
 	}
 	return l, nil
 }
@@ -115,6 +123,10 @@ func (l *Locker) spec(kind, name string) (lockSpec, error) {
 	p.ttl = l.options.TTL
 	p.millis = l.ttl
 	p.renewEvery = l.options.RenewEvery
+	p.restartDelay = l.restartDelay
+	if p.flight { // a second holder only repeats its work
+		p.restartDelay = "0"
+	}
 	if l.cluster {
 		p.slot = slot.Of(key)
 		p.floor = p.floorInSlot()

@@ -18,7 +18,8 @@ import (
 //
 // The first caller runs work under the lock with the job's name, and the others wait. After a success,
 // every call for the period returns false and nil. If work fails or its process dies, the next call
-// runs it. While Redis is unavailable, OncePer waits like Acquire, so give ctx a deadline.
+// runs it. While Redis is unavailable, OncePer waits like Acquire, so give ctx a deadline. Once Redis has
+// evicted keys, a job that has no record of a completion does not start, and the error is ErrUnavailable.
 //
 // If ran is true, the error is that of work, or reports that another process may run the job too:
 // the lock was lost (ErrLost), or Redis has not confirmed the completion. Redlock is not supported.
@@ -80,7 +81,14 @@ const (
 // of [Locker.Once]. Use [Locker.Look] to see whether the job is running.
 func (l *Locker) Completed(ctx context.Context, name string, period Period) (bool, error) {
 	record, err := l.onRecord(ctx, "get", name, period)
-	return strings.HasSuffix(record, " done"), err
+	done := strings.HasSuffix(record, " done")
+	if err != nil || done {
+		return done, err
+	}
+	if err := l.evictions.Check(ctx, l.nodes[0].calls); err != nil {
+		return false, opError("job", name, fmt.Errorf("%w: %w", ErrUnavailable, err))
+	}
+	return false, nil
 }
 
 // ResetCompletion makes the next call run a job again for a period. The zero Period means the latest

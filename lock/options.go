@@ -62,15 +62,16 @@ type Options struct {
 }
 
 const (
-	minTTL = 10 * time.Millisecond
-	maxTTL = 24 * time.Hour
+	defaultTTL = 10 * time.Second
+	minTTL     = 10 * time.Millisecond
+	maxTTL     = 24 * time.Hour
 	// maxRenewEvery bounds how long a holder can be unaware that Redis has lost its lock.
 	maxRenewEvery = time.Minute
 )
 
 // withDefaults fills in the defaults and reports invalid options.
 func (o Options) withDefaults() (Options, error) {
-	if err := option.Duration("Options.TTL", &o.TTL, 10*time.Second, option.Range{Min: minTTL, Max: maxTTL}); err != nil {
+	if err := option.Duration("Options.TTL", &o.TTL, defaultTTL, option.Range{Min: minTTL, Max: maxTTL}); err != nil {
 		return o, err
 	}
 	o.Namespace = option.Namespace(o.Namespace)

@@ -22,6 +22,9 @@ type Client interface {
 	// Suspend makes caches behave as in ModeOff until resume is called, whatever their mode. With tagged, that includes all
 	// caches of the client that have tags, and those that are created later. Authoritative caches return ErrUnavailable.
 	Suspend(caches []Cache, tagged bool) (resume func())
+	// LimitAges is like Suspend, but only makes the entries expire in this process once they are older than Config.DegradedTTL. It
+	// does not apply to authoritative or hidden caches.
+	LimitAges(caches []Cache, tagged bool) (resume func())
 	// WatchReloads makes Client.Check report the caches whose entries are invalidated constantly.
 	WatchReloads()
 	// Verify implements cachetest.Verify. An entry that differs is a problem unless it is invalidated within grace.

@@ -62,9 +62,11 @@ func takesSnapshots(info string, config *Command) bool {
 			schedule, _ = reply[1].(string)
 		}
 	}
-	positive := func(field string) bool { return strings.Trim(InfoField(info, field), "0") != "" }
-	return schedule != "" || positive("rdb_saves") || positive("rdb_last_load_keys_loaded")
+	return schedule != "" || isPositive(info, "rdb_saves") || isPositive(info, "rdb_last_load_keys_loaded")
 }
+
+// isPositive reports whether the reply to INFO has a counter above 0.
+func isPositive(info, field string) bool { return strings.Trim(InfoField(info, field), "0") != "" }
 
 // askPrimaries sends new commands to each primary, and returns those of the primaries that reply. It returns an error
 // only if none does.

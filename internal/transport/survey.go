@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	_ "embed"
+	"maps"
 	"slices"
 )
 
@@ -20,7 +21,7 @@ type Sender = func(context.Context, ...*Command) error
 
 // Report is the result of Survey.
 type Report struct {
-	Servers      int // that scripts reached; 0 if unknown
+	RunIDs       []string // of the servers that scripts reached; nil if unknown
 	Restrictions []Restriction
 }
 
@@ -53,7 +54,7 @@ func Survey(ctx context.Context, do Sender, prefix, channel string) (Report, err
 		add(NoScriptPublish, PublishSeparately(reply[3]))
 	}
 	if !servers[""] {
-		report.Servers = len(servers)
+		report.RunIDs = slices.Collect(maps.Keys(servers))
 	}
 	return report, nil
 }

@@ -87,9 +87,9 @@ func (m *MultiKey) Safe(ctx context.Context, do Sender, prefix string) (bool, er
 	}
 	report, err := Survey(ctx, do, prefix, "")
 	if err == nil {
-		m.last.Store(&verdict{report.Servers == 1, time.Now()})
+		m.last.Store(&verdict{len(report.RunIDs) == 1, time.Now()})
 	}
-	return report.Servers == 1, err
+	return len(report.RunIDs) == 1, err
 }
 
 // Known returns the result of Safe if that needs no survey.

@@ -28,6 +28,17 @@ func Validate(rdb redis.UniversalClient) error {
 	return nil
 }
 
+// ValidateReads returns an error for a cluster client that reads from replicas. Sending commands to the primaries would not help,
+// because its connections to a former primary go on answering reads.
+func ValidateReads(rdb redis.UniversalClient) error {
+	cluster, ok := rdb.(interface{ Options() *redis.ClusterOptions })
+	if ok && cluster.Options().ReadOnly { // go-redis also sets it for the routing options
+		return option.Refuse("the Redis client", "one that reads from replicas",
+			"a replica returns values that were invalidated; pass a client without ReadOnly, ReplicaOnly, RouteByLatency and RouteRandomly")
+	}
+	return nil
+}
+
 // addressesOf returns the addresses of a client, except for the path of a socket.
 func addressesOf(rdb redis.UniversalClient) []string {
 	switch c := rdb.(type) {

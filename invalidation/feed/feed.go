@@ -46,6 +46,7 @@ type Feed struct {
 	flushCount atomic.Uint64
 	outage     outage.Tracker
 	suspension suspension
+	lapse      lapse
 	syncer     atomic.Pointer[syncer] // nil unless a Log is running
 	origin     atomic.Pointer[feedhook.Origin]
 	opening    sync.Mutex // serializes openCheckpoints
@@ -91,6 +92,7 @@ func New(source Source, config Config) (*Feed, error) {
 	config.Logger = config.Logger.With("feed", config.Name)
 	f := &Feed{source: source, config: config, rules: make(map[string][]*rule), clients: make(map[*cache.Client]bool), checkpoints: make(map[*cache.Client]*checkpointStore), flushes: make(map[flushCause]*flushHistory), warned: make(map[string]bool)}
 	f.feedHook = hook.New[feedhook.Feed](inside{f})
+	f.lapse.feed = f
 	f.initOrigin()
 	return f, nil
 }
@@ -100,6 +102,9 @@ func New(source Source, config Config) (*Feed, error) {
 // It returns an error if the rules or the source are misconfigured at startup ([ErrSetup]), a rule is added while it runs,
 // the feed is already running or a cache is closed. All other errors are retried, including setup errors that
 // arise later.
+//
+// Once the feed has been down or behind for 15 seconds, and after Run has returned such an error, this process loads the entries
+// of its caches again when they are older than [cache.Config].DegradedTTL.
 func (f *Feed) Run(ctx context.Context) (err error) {
 	defer func() {
 		if err != nil {
@@ -113,6 +118,8 @@ func (f *Feed) Run(ctx context.Context) (err error) {
 	}
 	defer f.end()
 	defer f.closeCheckpoints()
+	f.lapse.watch()
+	defer func() { f.lapse.stop(err != nil) }()
 	unobserve, err := f.observe()
 	if err != nil {
 		return err
@@ -213,6 +220,7 @@ func (f *Feed) recordFailure(err error) (final bool) {
 
 // report records the source's progress.
 func (f *Feed) report(p Progress) {
+	f.lapse.observe(p)
 	if f.suspension.active() {
 		p.Findings = append(slices.Clip(p.Findings), f.suspensionFinding())
 	}

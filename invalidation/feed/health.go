@@ -54,7 +54,7 @@ func (f *Feed) check(context.Context) (found []cache.Finding) {
 	defer f.mu.Unlock()
 	report := func(what, do string) {
 		found = append(found, cache.Finding{
-			Severity: cache.SeverityError, What: fmt.Sprintf("the feed %s %s", f.config.Name, what), Why: "external changes are not visible until the entries expire", Do: do,
+			Severity: cache.SeverityError, What: fmt.Sprintf("the feed %s %s", f.config.Name, what), Why: "external changes are not invalidated, so the entries are loaded again every few seconds", Do: do,
 		})
 	}
 	if s.Problem == nil {

@@ -33,7 +33,7 @@ func (s *Sink) Suspend() {
 	}
 	for client := range f.clients {
 		if client.Local() {
-			caches, tagged := f.targetsIn(client)
+			caches, tagged := f.targetsIn(client, func(*rule) bool { return true })
 			f.suspension.resume = append(f.suspension.resume, hook.Of(client).Suspend(caches, tagged))
 		}
 	}
@@ -55,12 +55,12 @@ func (s *Sink) Resume() {
 	f.suspension.resume = nil
 }
 
-// targetsIn returns the caches of a client that have a rule, and whether its tags have one.
-func (f *Feed) targetsIn(client *cache.Client) (caches []cachehook.Cache, tagged bool) {
+// targetsIn returns the caches of a client that have a matching rule, and whether its tags have one.
+func (f *Feed) targetsIn(client *cache.Client, matches func(*rule) bool) (caches []cachehook.Cache, tagged bool) {
 	for _, rules := range f.rules {
 		for _, r := range rules {
 			switch {
-			case r.client != client:
+			case r.client != client, !matches(r):
 			case r.to.cache == nil:
 				tagged = true
 			default:

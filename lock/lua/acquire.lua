@@ -6,6 +6,8 @@ local ttlMillis = ARGV[2]
 local callerWaits = ARGV[3] == '1'
 local minUptime = ARGV[4] -- for Redlock, the milliseconds needed to vote; otherwise ''
 local sent = tonumber(ARGV[5]) -- a server time before the command was sent
+local restartDelay = tonumber(ARGV[6]) -- the milliseconds for which a server that has lost its locks grants none; see restart.go
+local firstServers = ARGV[7] -- the run IDs of those to which that does not apply
 
 local t = now()
 local function uptime() -- a lower bound, or -1 if the caller has to check it
@@ -38,14 +40,29 @@ if owner == caller then return {'ended', fence, 0, t} end
 if sent > t or t - sent >= late or at >= sent then return {'late', fence, 0, t} end
 local up = uptime()
 if minUptime ~= '' and up ~= -1 and up <= tonumber(minUptime) then return {'restarted', rejectInTransit(t), 0, t} end
--- The floor is raised a second ahead, so that few acquisitions have to write it.
+
+-- Returns the run ID of the server if it has started within restartDelay, and has neither replicated nor replayed its locks.
+local function recentRestart(hasFloor)
+  local info = restartDelay > 0 and redis.pcall('INFO', 'server')
+  local seconds = type(info) == 'string' and string.match(info, 'uptime_in_seconds:(%d+)')
+  if not seconds or (seconds - 1) * 1000 >= restartDelay then return nil end
+  info = redis.call('INFO', 'default')
+  local promoted = string.find(info, 'total_net_repl_input_bytes:[1-9]')
+  local replayed = hasFloor and string.find(info, 'aof_enabled:1', 1, true)
+  return not promoted and not replayed and string.match(info, 'run_id:(%w+)') or nil
+end
+
+-- The floor is raised a second ahead, so that few acquisitions have to write it, or to look for a restart.
 fence = math.max(fence + 1, t)
 local floor = tonumber(redis.call('GET', floorKey) or 0) or 0
+local raisesFloor = floor < t + 500000
+local restarted = raisesFloor and recentRestart(floor > 0)
+if restarted and not string.find(firstServers, restarted, 1, true) then return {'restarted', rejectInTransit(t), 0, t, restarted} end
 if floor > t + 1000000 then -- the clock was set back
   fence = math.max(fence, floor + 1)
   redis.call('SET', floorKey, digits(fence), 'PX', digits(hour))
-elseif floor < t + 500000 then
-  redis.call('SET', floorKey, digits(t + 1000000), 'PX', digits(hour))
+elseif raisesFloor then -- after a restart, the next caller must look too
+  redis.call('SET', floorKey, digits(t + (restarted and 400000 or 1000000)), 'PX', digits(hour))
 end
 remember(fence, caller, t, ttlMillis)
 redis.call('SET', lockKey, format(caller, fence, ttlMillis, 'held'), 'PX', ttlMillis)

@@ -21,7 +21,7 @@ type Entry struct {
 	StaleReason uint8             // not 0 if it is being served stale; an index into base.StaleReasons
 	refresh     uint16            // the fraction of its local life, in 65,536ths, after which to refresh it; 0 for never
 	flags       atomic.Uint32     // see flagInvalidated
-	Lagging     bool              // it may come from a lagging replica, and expires early for that reason
+	Lagging     bool              // it may predate an invalidation, as a row from a replica or a Set can, and so expires early
 	Original    bool              // it was written, and can be neither loaded nor read from a store
 	Lookups     lookups.Set       // it suits only callers that lack these context keys
 	Tags        Tags              // nil if it has neither tags nor dependencies

@@ -7,7 +7,7 @@ const (
 	Stored   PutResult = iota
 	Outdated           // the entry was invalidated on its way here
 	Older              // a higher version is stored
-	Rejected           // the entry is too large, or the tier is closed
+	Rejected           // the entry does not fit, or the tier is closed
 )
 
 // Fits reports whether an entry is small enough for the tier.
@@ -128,16 +128,20 @@ func (l *Tier) storeLocked(hash uint64, e *Entry, cost int64) bool {
 		s.negatives.budget = l.budget
 		if l.onlyCopies {
 			s.lost = &l.Lost
+			s.neverEvicts = l.refusesWhenFull
 		}
 		l.store.Store(s)
 	}
 	if l.onlyCopies {
+		s.valuePurge.observe(l.stamps.All.Now())
 		s.purgeIfFull(e.Negative, min(max(cost, l.minCost), l.maxCost), l.clock.Coarse.Load())
 	}
 	switch {
 	case e.Negative && cost <= 2*MinEntryBytes:
 		s.negatives.put(hash, e)
 		s.delete(s.index.find(hash))
+	case s.neverEvicts && !s.hasRoom(hash, max(cost, l.minCost)):
+		return false
 	case cost > l.maxCost:
 		s.drop(hash)
 		return false

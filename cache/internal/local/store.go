@@ -28,6 +28,7 @@ type store struct {
 	bytes                       int64
 	budget                      *Budget        // may be nil
 	lost                        *atomic.Uint64 // may be nil; see Tier.Lost
+	neverEvicts                 bool           // all entries then stay in the window; see Tier.RefuseWhenFull
 	maxEntries                  int64
 	cursor                      uint64 // of the sweep through the index
 	sweepBacklog                int    // steps
@@ -120,6 +121,14 @@ func (s *store) resizeWindow(target int64) {
 	s.main.Load().UpdateMaxCost(s.mainTarget())
 }
 
+// hasRoom reports whether put would evict nothing.
+func (s *store) hasRoom(hash uint64, cost int64) bool {
+	if old := s.index.find(hash); old != nil {
+		cost -= old.cost
+	}
+	return s.cost+cost <= s.maxCost
+}
+
 // put stores an entry whose cost is at most maxCost.
 func (s *store) put(hash uint64, e *Entry, bytes, cost int64) {
 	old := s.index.find(hash)
@@ -146,6 +155,9 @@ func (s *store) put(hash uint64, e *Entry, bytes, cost int64) {
 	s.addBytes(bytes)
 	s.cost += cost
 	s.delete(old)
+	if s.neverEvicts {
+		return
+	}
 	s.fillMain(n)
 	if s.cost+2*s.maxCost/transitShare > s.maxCost-cost {
 		s.reclaim()

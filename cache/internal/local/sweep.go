@@ -71,8 +71,17 @@ func (s *store) nextBucket() *node {
 
 // purgeSchedule limits the cost of complete passes over a store that stays full of live entries.
 type purgeSchedule struct {
-	next  servertime.Client
-	added int64 // since the last pass
+	next       servertime.Client
+	added      int64  // since the last pass
+	generation uint32 // of the cache
+}
+
+// observe allows the next pass at once if the whole cache has been invalidated.
+func (p *purgeSchedule) observe(generation uint32) {
+	if generation != p.generation {
+		p.generation = generation
+		p.next = 0
+	}
 }
 
 // due records an addition to a store with the given usage, and reports whether a pass must precede it.

@@ -3,6 +3,7 @@ package local
 import (
 	"sync"
 	"sync/atomic"
+	"time"
 	"unsafe"
 
 	"github.com/go-nearside/nearside/internal/servertime"
@@ -12,13 +13,14 @@ import (
 // previous one. All methods, including Close, may run concurrently. Find takes no lock.
 type Tier struct {
 	store  atomic.Pointer[store] // nil before the first Put and after the last entry has expired
+	maxAge atomic.Int64          // see LimitAge
 	stamps Stamps
 	clock  *servertime.Clock
 	rows   Rows
 
-	entries, maxCost, minCost int64
-	onlyCopies                bool
-	budget                    *Budget // may be nil
+	entries, maxCost, minCost   int64
+	onlyCopies, refusesWhenFull bool
+	budget                      *Budget // may be nil
 
 	closed, reportChanges, inBudget atomic.Bool
 
@@ -55,6 +57,9 @@ func (l *Tier) HoldOnlyCopies() {
 	l.minCost = max(1, l.maxCost/l.entries)
 }
 
+// RefuseWhenFull may follow HoldOnlyCopies. The tier then rejects an entry for which it would have to evict a live one.
+func (l *Tier) RefuseWhenFull() { l.refusesWhenFull = true }
+
 // reader selects counters by the address of the goroutine's stack, so that goroutines reading the same
 // key do not contend.
 func (l *Tier) reader() *reader {
@@ -76,13 +81,21 @@ func (l *Tier) Find(hash uint64, now servertime.Client) *Entry {
 	if e == nil || e.Expires <= now {
 		return nil
 	}
-	if !l.Current(e) || !e.tagsValid() || e.hasFlag(flagHidden) {
+	if !l.Current(e) || !e.tagsValid() || e.hasFlag(flagHidden) || l.tooOld(e, now) {
 		return nil
 	}
 	if n != nil && n.touch(&s.recency) {
 		l.record(s, hash)
 	}
 	return e
+}
+
+// LimitAge makes the entries count as expired from a time after their load, unless that is 0. They can still be served stale.
+func (l *Tier) LimitAge(limit time.Duration) { l.maxAge.Store(int64(limit)) }
+
+func (l *Tier) tooOld(e *Entry, now servertime.Client) bool {
+	limit := time.Duration(l.maxAge.Load())
+	return limit != 0 && e.StaleReason == 0 && now.Sub(e.Loaded) >= limit
 }
 
 // record reports an access to ristretto. Each entry does so at most once per period.
@@ -179,6 +192,9 @@ func (l *Tier) InvalidateIf(hash uint64, leased func() bool) {
 func (l *Tier) invalidateLocked(hash uint64) uint32 {
 	if e := l.peek(hash); e != nil {
 		e.flags.Or(flagInvalidated)
+		if l.refusesWhenFull { // another key can have its room at once
+			l.store.Load().drop(hash)
+		}
 	}
 	return l.stamps.Keys.Bump(hash)
 }

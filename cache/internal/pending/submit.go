@@ -56,8 +56,7 @@ func (q *Queue) cutoffsOfCall(ctx context.Context, keys []string) []store.Cutoff
 	}
 	cutoffs := make([]store.Cutoff, len(keys))
 	for i, key := range keys {
-		now := q.rt.TimeOn(ctx, key)
-		cutoffs[i] = store.Cutoff{Extent: store.UpToTime(now.Latest), Called: now.Now}
+		cutoffs[i] = store.CutoffOfCall(q.rt.TimeOn(ctx, key))
 	}
 	return cutoffs
 }

@@ -12,27 +12,17 @@ import (
 // compressor compresses large payloads with Zstandard (RFC 8878). A frame flag marks them, so
 // readers need no configuration.
 type compressor struct {
-	above              int64 // the size from which a payload is compressed, or Off
-	limit              int64 // of a decompressed payload, in bytes
-	encoders, decoders *sync.Pool
+	above int64 // the size from which a payload is compressed, or Off
+	*zstdPools
 }
 
 // zstdPools holds the encoders and decoders of a client. One can take megabytes, so its caches share them, and the
 // garbage collector frees idle ones. They are not global, because their channels must stay in one testing/synctest
 // bubble. The zero value is ready to use.
-type zstdPools struct {
-	encoders sync.Pool
-	decoders sync.Map // of *sync.Pool, by their limit
-}
+type zstdPools struct{ encoders, decoders sync.Pool }
 
-// smallestWindow is the minimum memory that a decoder needs, regardless of payload size.
-const smallestWindow = 64 << 10
-
-// compressor returns a compressor that rejects payloads larger than limit when decompressed.
-func (p *zstdPools) compressor(above, limit int64) compressor {
-	decoders, _ := p.decoders.LoadOrStore(limit, new(sync.Pool))
-	return compressor{above: above, limit: limit, encoders: &p.encoders, decoders: decoders.(*sync.Pool)}
-}
+// maxPayloadBytes is the highest Policy.MaxValueBytes with which a payload can have been stored.
+const maxPayloadBytes = 512 << 20
 
 func (c *compressor) encoder() *zstd.Encoder {
 	if w, ok := c.encoders.Get().(*zstd.Encoder); ok {
@@ -49,7 +39,7 @@ func (c *compressor) decoder() *zstd.Decoder {
 	if r, ok := c.decoders.Get().(*zstd.Decoder); ok {
 		return r
 	}
-	r, err := zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxMemory(uint64(max(c.limit, smallestWindow))))
+	r, err := zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxMemory(maxPayloadBytes))
 	if err != nil {
 		panic(err) // these options are valid
 	}
@@ -77,9 +67,5 @@ func (c *compressor) decompress(payload []byte, flags byte) ([]byte, error) {
 	}
 	r := c.decoder()
 	defer c.decoders.Put(r)
-	raw, err := r.DecodeAll(payload, nil)
-	if int64(len(raw)) > c.limit {
-		return nil, zstd.ErrDecoderSizeExceeded
-	}
-	return raw, err
+	return r.DecodeAll(payload, nil)
 }

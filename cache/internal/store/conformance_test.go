@@ -5,6 +5,7 @@ import (
 	"errors"
 	"maps"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -73,7 +74,7 @@ func (s *subject) open(t *testing.T) *subject {
 	s.prefix = layout.Prefix
 	s.Store = s.backend.NewStore(Settings{
 		Name: "row", Layout: layout, Epochs: s, Counters: new(Counters), Local: tier, Hash: xxhash.Sum64String, ShapeName: "text",
-		LeaseTTL: time.Minute, RefreshAfter: 1e-9, ReplicaLag: testLag, CompressAbove: 1000, MaxValueBytes: 1 << 20,
+		LeaseTTL: time.Minute, RefreshAfter: 1e-9, ReplicaLag: testLag, MaxAge: new(atomic.Int64), CompressAbove: 1000,
 	})
 	return s
 }

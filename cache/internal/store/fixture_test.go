@@ -102,7 +102,7 @@ func newTestStore(t testing.TB, change func(*Settings)) *testStore {
 func newTestStoreOn(t testing.TB, server *redistest.Server, change func(*Settings)) *testStore {
 	settings := Settings{
 		Name: "test", Layout: keys.NewLayout(server.Prefix(t), "test"), Epochs: noEpochs{}, Counters: new(Counters),
-		ShapeName: "text", Schema: 2, LeaseTTL: 10 * time.Second, CompressAbove: option.Off, MaxValueBytes: 1 << 20,
+		ShapeName: "text", Schema: 2, LeaseTTL: 10 * time.Second, MaxAge: new(atomic.Int64), CompressAbove: option.Off,
 	}
 	if change != nil {
 		change(&settings)

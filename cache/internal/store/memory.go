@@ -23,6 +23,10 @@ type Memory struct{ Clock *servertime.Clock }
 func (Memory) Shared() bool       { return false }
 func (Memory) BusState() BusState { return BusLive } // no invalidation can be missed
 func (Memory) Failing() bool      { return false }
+func (Memory) Unwritable() bool   { return false }
+
+func (Memory) RefusesWrites(context.Context, string) bool { return false }
+func (Memory) Evicted(context.Context) error              { return nil } // see local.Tier.RefuseWhenFull
 
 func (Memory) ReadBatches(ctx context.Context, batches []Batch) {
 	for _, b := range batches {
@@ -32,6 +36,9 @@ func (Memory) ReadBatches(ctx context.Context, batches []Batch) {
 
 func (m Memory) NewStore(s Settings) Store {
 	s.Local.HoldOnlyCopies()
+	if s.Authoritative && !s.Grants {
+		s.Local.RefuseWhenFull()
+	}
 	return &memoryStore{Settings: s, clock: m.Clock, leases: map[string]Grant{}, markers: map[string]servertime.Client{}}
 }
 
@@ -143,7 +150,11 @@ func (m *memoryStore) removeLease(key string, matches func(Grant) bool) (removed
 	return true
 }
 
-var putErrors = [...]error{local.Outdated: ErrLeaseLost, local.Older: ErrOlder, local.Rejected: errors.New("the local tier rejected the entry")}
+var putErrors = [...]error{
+	local.Outdated: ErrLeaseLost,
+	local.Older:    ErrOlder,
+	local.Rejected: errors.New("the local tier has no room for it; raise Policy.LocalEntries and LocalBytes"),
+}
 
 func (m *memoryStore) Fill(_ context.Context, fills []*Fill, done func(from, to int)) {
 	for _, f := range fills {

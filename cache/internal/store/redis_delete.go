@@ -141,17 +141,28 @@ func (d *deleter) date(ctx context.Context, send Sender, all []deletion) (ready 
 		}
 	}
 
-	asked := d.redis.Clock.Now()
-	for i, at := range d.redis.askTimes(ctx, send, d.layout, keysOf(undated)) {
-		k := undated[i]
-		if at.err != nil {
-			k.outcome.Err = at.err
-			continue
-		}
-		k.cutoff = k.cutoff.dated(asked, at.Earliest)
+	// The first question may wait for a connection, which would add to the cutoffs.
+	undated, _, _ = d.ask(ctx, send, undated)
+	undated, asked, times := d.ask(ctx, send, undated)
+	for i, k := range undated {
+		k.cutoff = k.cutoff.dated(asked, times[i])
 		ready = append(ready, k)
 	}
 	return ready
+}
+
+// ask returns the deletions whose nodes have told their time, with a time before the question and the answers. It fails the others.
+func (d *deleter) ask(ctx context.Context, send Sender, all []deletion) (answered []deletion, asked servertime.Client, times []servertime.Server) {
+	asked = d.redis.Clock.Now()
+	for i, at := range d.redis.askTimes(ctx, send, d.layout, keysOf(all)) {
+		if at.err != nil {
+			all[i].outcome.Err = at.err
+			continue
+		}
+		answered = append(answered, all[i])
+		times = append(times, at.Earliest)
+	}
+	return answered, asked, times
 }
 
 func (d *deleter) isUndated(k deletion) bool {

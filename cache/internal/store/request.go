@@ -73,6 +73,7 @@ type Lookup struct {
 	needsNodeTime bool // StateUnknown comes with an entry; see redis_node_time.go
 	placeholder   bool // StateMiss comes with one in frame; see placeholder.go
 	frame         frame.Frame
+	staleFrom     servertime.Server // frame.FreshUntil as it is stored, without Settings.MaxAge
 	raw           string
 	compressor    *compressor
 	reject        string // for StateMiss, the digest of stored bytes that the lease script would take for usable
@@ -180,6 +181,9 @@ func digest(negative, isNil bool, payload []byte, dependencies string, keys look
 // Negative reports whether the row does not exist.
 func (l *Lookup) Negative() bool { return l.frame.Kind == frame.KindNegative }
 
+// Written reports whether the value comes from a write instead of a load.
+func (l *Lookup) Written() bool { return l.frame.Written() }
+
 // Origin returns local.Entry.Origin.
 func (l *Lookup) Origin() uint64 { return l.frame.Fill &^ frame.WrittenBit }
 
@@ -203,6 +207,6 @@ func (l *Lookup) StaleEnd(limit time.Duration) servertime.Client {
 	if limit <= 0 || !l.ServerTime.Known {
 		return 0
 	}
-	expires := min(l.frame.Expires, l.frame.FreshUntil.Add(limit))
+	expires := min(l.frame.Expires, l.staleFrom.Add(limit))
 	return l.ServerTime.Now.Add(expires.Sub(l.ServerTime.Latest))
 }

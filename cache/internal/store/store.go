@@ -27,8 +27,14 @@ type Backend interface {
 	Shared() bool
 	// BusState reports whether this process receives all invalidations.
 	BusState() BusState
-	// Failing reports whether a circuit breaker is open.
+	// Failing reports whether a circuit breaker is open, or a server refuses writes.
 	Failing() bool
+	// Unwritable reports whether invalidations cannot reach some server.
+	Unwritable() bool
+	// RefusesWrites reports whether that of a key is one of them, although it answers reads.
+	RefusesWrites(ctx context.Context, key string) bool
+	// Evicted returns an error if keys that have not expired may be missing, because a server evicts them.
+	Evicted(ctx context.Context) error
 }
 
 // BusState describes whether this process receives the invalidations of others.
@@ -140,6 +146,7 @@ type Settings struct {
 	keys.Layout
 	Epochs   Epochs
 	Counters *Counters
+	MaxAge   *atomic.Int64               // unless it is 0, the time.Duration after its load at which an entry counts as expired
 	Local    *local.Tier                 // nil if the cache has no local tier
 	Hash     func(encoded string) uint64 // of a key, for Local
 
@@ -158,7 +165,6 @@ type Settings struct {
 	LeaseTTL      time.Duration
 	RefreshAfter  float64 // the fraction of its TTL after which a value is refreshed
 	CompressAbove int64
-	MaxValueBytes int64
 }
 
 // Durability is what a write waits for after the primary has applied it.
@@ -291,12 +297,15 @@ var ErrUnpublished = errors.New("cache: failed to publish invalidation")
 // ErrUnknown is exported by package cache.
 var ErrUnknown = errors.New("cache: Redis did not reply, so the change may or may not have been applied")
 
-// shortfallError means that the primary has applied a change, but Settings.Durability is not confirmed.
+// shortfallError means that the primary has applied a change, but may not keep it.
 type shortfallError struct{ cause error }
+
+// Shortfall returns the ErrUnknown for such a change.
+func Shortfall(cause error) error { return shortfallError{cause} }
 
 func (e shortfallError) Unwrap() []error { return []error{ErrUnknown, e.cause} }
 func (e shortfallError) Error() string {
-	return "cache: the change was applied, but a failover or restart may undo it: " + e.cause.Error()
+	return "cache: the change was applied, but Redis may lose it: " + e.cause.Error()
 }
 
 // FellShort reports whether a change that returned err has been applied, but may not be durable.

@@ -1,6 +1,7 @@
 package suite
 
 import (
+	"context"
 	"errors"
 	"testing"
 
@@ -12,6 +13,13 @@ func MustDo(t testing.TB, err error) {
 	if err != nil {
 		t.Fatal(err)
 	}
+}
+
+// WriteThrough stores a value with Update, so that it lasts for the whole TTL in a cache with a loader.
+func WriteThrough[K comparable, V any](t testing.TB, c *cache.Cache[K, V], key K, value V) {
+	t.Helper()
+	_, err := c.Update(t.Context(), key, func(context.Context) (V, error) { return value, nil })
+	MustDo(t, err)
 }
 
 // Outcome returns a function that checks the results of Add or Replace.

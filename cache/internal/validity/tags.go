@@ -34,6 +34,7 @@ const (
 // A process does not download the set. It follows the invalidations after a number called the
 // horizon, and looks up the tags of entries that are older than that.
 type Tags struct {
+	Key     string // in Redis
 	Set     store.TagSet
 	Pending *pending.Queue // its sequence also advances for invalidations from other processes
 	// Counters of the tags invalidated by this process and by others.
@@ -63,7 +64,7 @@ type Tags struct {
 
 // NewTags returns the tracker for the sorted set at key.
 func NewTags(backend store.Backend, rt *pending.Runtime, key string) *Tags {
-	t := &Tags{Set: backend.NewTagSet(key, RetainedTags), backend: backend, clock: rt.Clock, recent: map[uint64]uint64{}, lookedUp: map[uint64]bool{}}
+	t := &Tags{Key: key, Set: backend.NewTagSet(key, RetainedTags), backend: backend, clock: rt.Clock, recent: map[uint64]uint64{}, lookedUp: map[uint64]bool{}}
 	t.Pending = pending.New(rt, t, "all that have tags", tagRetention)
 	t.Pending.OneNode = true
 	return t

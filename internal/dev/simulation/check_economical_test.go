@@ -204,7 +204,7 @@ func (k *checker) cannotAwaitSlowLoad(first, second *origin) bool {
 // load. They do if dependencies are tracked, or if they may have expired with a lag marker.
 func (k *checker) innerEntriesLast(first, second *origin) bool {
 	if !k.config.Tracked && k.policy.ReplicaLag <= 0 {
-		return true
+		return !k.batchReadBriefWrite(first)
 	}
 	if first.cache == pages && k.config.PageOwners { // the lookup may have found nothing
 		return false
@@ -233,6 +233,16 @@ func (k *checker) innerEntriesLast(first, second *origin) bool {
 			return o != inner && o.cache == inner.cache && o.key == inner.key && o.start < second.start &&
 				(k.stored(o) > inner.call.start || o.process.schema > inner.process.schema)
 		})
+	})
+}
+
+// batchReadBriefWrite reports whether the batch of a load has read a written row that lasts no longer than DegradedTTL.
+func (k *checker) batchReadBriefWrite(load *origin) bool {
+	isBrief := func(inner *origin) bool {
+		return inner != nil && !inner.loaded && (inner.isUnleased() || k.shortestLife(k.policy.TTL) <= degradedTTL+2*writeBudget)
+	}
+	return slices.ContainsFunc(k.origins, func(o *origin) bool {
+		return o.call == load.call && o.cache == load.cache && slices.ContainsFunc(o.inner, isBrief)
 	})
 }
 

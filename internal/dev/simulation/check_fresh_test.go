@@ -230,5 +230,11 @@ func (k *checker) ownExpiry(o *origin) time.Duration {
 	if o.absent {
 		return k.stored(o) + max(time.Millisecond, k.policy.NegativeTTL)
 	}
+	if o.isUnleased() {
+		return k.stored(o) + min(k.policy.TTL, degradedTTL)
+	}
 	return k.stored(o) + k.policy.TTL
 }
+
+// isUnleased reports whether a row was stored without a lease from before its query, in a cache with a loader.
+func (o *origin) isUnleased() bool { return o.cache == rows && !o.loaded && o.call.is(set, add) }

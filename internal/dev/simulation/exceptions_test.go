@@ -102,12 +102,15 @@ var ordinaryExceptions = []exception{
 	{"Set after an invalidation", func(s *suspect) bool {
 		o := s.part.readBy
 		first := append(slices.Clip(s.invalidation.inner), s.invalidation.call)[0]
-		return o != nil && o.cache == rows && !o.loaded && o.call.is(set, add) && s.stored(o) > first.start
+		return o != nil && o.isUnleased() && s.stored(o) > first.start && s.call.start <= max(s.expiry(o), s.origin.start)
 	}},
 	{"lagging replica", func(s *suspect) bool {
 		return s.config.Replica == alwaysReplica && s.anyLoadOfPart(func(s *suspect) bool {
+			if !s.readLaggingReplica() {
+				return false
+			}
 			end := min(everything, s.lagEnd(s.part.readBy)+s.skewAfter(s.part.readBy.start))
-			return s.readLaggingReplica() && s.call.start <= max(end, s.origin.start)
+			return s.call.start <= max(end, s.origin.start)
 		})
 	}},
 	{"lost lag marker", func(s *suspect) bool {
@@ -281,7 +284,7 @@ var expiryExceptions = []exception{
 	ownBatch,
 	{"stale-if-error", func(s *suspect) bool {
 		o := s.origin
-		return s.policy.StaleTTL > 0 && !o.absent && s.mayBeStale() && s.call.start <= s.expiry(o)+s.policy.StaleTTL &&
+		return s.policy.StaleTTL > 0 && !o.absent && !o.isUnleased() && s.mayBeStale() && s.call.start <= s.expiry(o)+s.policy.StaleTTL &&
 			(!s.undisturbed(s.call, s.call.span) || s.repeatedlyAbandoned() || s.config.MaxQuery > time.Second || s.timeSaturated(span{s.call.start - s.policy.RetryAfter, s.call.end}) > 0)
 	}},
 }
@@ -426,7 +429,7 @@ func (s *suspect) removedLate(c *call) bool {
 	// A retry spares later values, but knows the time of its call only to within a round trip and the clocks' difference.
 	precision := s.clockError()
 	slowNetwork := s.faultDuring(span{c.start, s.call.start}, func(f *step) bool { return f.affects(c.process.slot) && f.is(slow, flaky, stall) })
-	if slowNetwork || s.knowsClockFromReconnect(c) {
+	if slowNetwork {
 		precision += writeBudget
 	}
 	for _, f := range s.faults {
@@ -441,14 +444,6 @@ func (s *suspect) removedLate(c *call) bool {
 		}
 		mayPrecedeCall := s.origin.start < c.end+precision
 		return h.by == c.process && (firstAttempt || mayPrecedeCall || s.retriesLogoutOnNewServer(c, h))
-	})
-}
-
-// knowsClockFromReconnect reports whether a call began so soon after a change of server that its process may have only one
-// sample of the new clock. The round trip of that sample includes the time that go-redis took to reconnect.
-func (k *checker) knowsClockFromReconnect(c *call) bool {
-	return slices.ContainsFunc(k.faults, func(f *step) bool {
-		return f.is(restart, failover) && f.end() <= c.start && c.start < f.end()+recovery
 	})
 }
 

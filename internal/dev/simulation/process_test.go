@@ -111,7 +111,8 @@ func (p *process) openCache(name cacheName) *cache.Cache[int, value] {
 	default:
 		policy.Schema = p.schema
 	}
-	if c.Versions && (name == rows || name == fetched) {
+	refusesVersions := name == c.LocalOnly && !c.Lossy && !c.OpenLocal
+	if c.Versions && (name == rows || name == fetched) && !refusesVersions {
 		hooks.Version = func(v value) uint64 { return v.Version }
 	}
 	if c.Large && !policy.LocalOnly {

@@ -4,6 +4,7 @@ package base
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
 	"sync/atomic"
 	"time"
@@ -75,8 +76,15 @@ func NewCache(client *Client, config Config) *Cache {
 // Now returns the time on the client's clock.
 func (c *Cache) Now() servertime.Client { return c.Client.Clock.Now() }
 
-// BusState reports whether this process receives the invalidations of others.
-func (c *Cache) BusState() store.BusState { return c.Client.Backend.BusState() }
+// BusState reports whether this process receives the invalidations of others. While a server does not accept those, the source
+// changes without them, unless the cache is authoritative.
+func (c *Cache) BusState() store.BusState {
+	state := c.Client.Backend.BusState()
+	if state == store.BusLive && !c.Kind.Authoritative && c.Client.Backend.Unwritable() {
+		return store.BusDown
+	}
+	return state
+}
 
 // Rollout returns the current mode.
 func (c *Cache) Rollout() Rollout { return Rollout(c.rollout.Load()) }
@@ -94,6 +102,18 @@ func (c *Cache) Immediate(ctx context.Context) context.Context {
 		m.Bypass = false
 		m.Tx = nil
 	})
+}
+
+// CheckMiss returns an error if the absence of a key would allow access, although the key may have been evicted.
+func (c *Cache) CheckMiss(ctx context.Context) error {
+	if !c.Kind.Denies {
+		return nil
+	}
+	err := c.Client.Backend.Evicted(ctx)
+	if err == nil || err == ctx.Err() {
+		return err
+	}
+	return fmt.Errorf("%w: %w", ErrUnavailable, err)
 }
 
 // SetStopped makes further calls fail with ErrClosed.

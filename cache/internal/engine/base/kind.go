@@ -13,6 +13,8 @@ type Kind struct {
 	Grants bool
 	// Denies means that they deny access, so any value is safer than none.
 	Denies bool
+	// Irreplaceable means that the cache is authoritative and its values grant no access, so none may be evicted unnoticed.
+	Irreplaceable bool
 	// LoadsInBackground means that refreshes and audits can load a row without a caller.
 	LoadsInBackground bool
 
@@ -74,6 +76,7 @@ func kindOf(config *Config, shared bool) Kind {
 		Authoritative:     config.Authoritative,
 		Grants:            config.GrantsAccess,
 		Denies:            config.DeniesAccess,
+		Irreplaceable:     config.Authoritative && !config.GrantsAccess,
 		LoadsInBackground: config.HasLoader,
 
 		Shared:       shared,

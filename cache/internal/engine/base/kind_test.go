@@ -32,7 +32,7 @@ func TestKind_FollowsEachOption(t *testing.T) {
 		"no loader":             {change: func(c *Config) { c.HasLoader = false }, want: "+OnlyCopies +LastWriteWins -LoadsInBackground -AddsLikeLoad"},
 		"no Redis":              {change: func(*Config) {}, unshared: true, want: "+LastWriteWins -Shared -KeepsCopies"},
 		"no local tier":         {change: func(c *Config) { c.Policy.LocalTTL = Off }, want: "-HasLocal -KeepsCopies"},
-		"Authoritative":         {change: func(c *Config) { c.Authoritative = true }, want: "+Authoritative"},
+		"Authoritative":         {change: func(c *Config) { c.Authoritative = true }, want: "+Authoritative +Irreplaceable"},
 		"LocalOnly":             {change: func(c *Config) { c.LocalOnly = true }, want: "+LiveObjects +Placeholders"},
 		"LocalOnly, no Redis":   {change: func(c *Config) { c.LocalOnly = true }, unshared: true, want: "+LiveObjects +LastWriteWins -Shared -KeepsCopies"},
 		"Hooks.Tags":            {change: func(c *Config) { c.Values.Tags = func(*Row) []string { return nil } }, want: "+Tagged -InheritsOrigin"},

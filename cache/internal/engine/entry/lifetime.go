@@ -65,6 +65,17 @@ func (c *Converter) setLifetime(fill *store.Fill) bool {
 	return fill.TTL > 0
 }
 
+// LimitUnleased shortens the life of an admitted value that the caller has read from the source without a lease. No invalidation
+// could revoke that read, so the value may be outdated already, like a row from a lagging replica.
+func (c *Converter) LimitUnleased(fill *store.Fill) {
+	if c.Kind.OnlyCopies {
+		return
+	}
+	fill.TTL = min(fill.TTL, c.Policy.Jittered(c.Client.DegradedTTL))
+	fill.Stale = 0
+	fill.Entry.Lagging = true
+}
+
 // deadlineFromHook calls Hooks.ExpiresAt, if it is set. It reports false if the hook fails.
 func (c *Converter) deadlineFromHook(row *base.Row) (deadline servertime.Client, ok bool) {
 	if c.Values.ExpiresAt == nil {

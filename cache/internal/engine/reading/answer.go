@@ -21,7 +21,7 @@ type Answer struct {
 	Loaded servertime.Client // when the load of the value began; 0 if unknown
 	Origin uint64            // see local.Entry.Origin; 0 if the answer is not stored
 	Tags   local.Tags        // including the dependencies; may be nil
-	// LagLimit, unless it is 0, is when the answer expires because it may come from a lagging replica.
+	// LagLimit, unless it is 0, is when the answer expires because it may predate an invalidation; see local.Entry.Lagging.
 	LagLimit servertime.Client
 
 	// These fields describe a load.

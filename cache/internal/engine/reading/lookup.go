@@ -193,7 +193,7 @@ func (fi *Finder) completeHit(f *flight, decoded entry.Decoded) {
 	if a.LagLimit != 0 { // an inner entry that has confirmed it may come from a lagging replica
 		life.StaleEnd = 0
 	}
-	a.LagLimit = base.Earlier(a.LagLimit, fi.tiers.LagLimit(a.Loaded, life.End()))
+	a.LagLimit = base.Earlier(a.LagLimit, fi.tiers.LagLimitOf(&f.Lookup))
 	a.Row.Lagging = a.LagLimit != 0
 
 	if f.HandedOff {

@@ -131,6 +131,9 @@ func (r *Reader) notCachedAnswer(ctx context.Context, f *flight, since servertim
 	case r.Finder.entries.IsFailure(&f.Lookup):
 		return &Answer{Err: base.ErrUnreadable}
 	}
+	if err := r.CheckMiss(ctx); err != nil {
+		return &Answer{Err: err}
+	}
 
 	r.Counters.Misses.Add(1)
 	if failed || !mode.Of(ctx).Tracked {

@@ -162,3 +162,16 @@ func (t *Tiers) LagLimit(loaded, expires servertime.Client) servertime.Client {
 	}
 	return 0
 }
+
+// LagLimitOf is LagLimit for an entry that the store has returned. It also recognizes a value that was stored without a lease from
+// before its query, which is the only written one with a life of Config.DegradedTTL, unless the TTL is as short.
+func (t *Tiers) LagLimitOf(found *store.Lookup) servertime.Client {
+	loaded := found.Loaded()
+	expires := found.ServerTime.Now.Add(found.TTL())
+	inTransit := 2 * t.Client.WriteBudget
+	brief := expires.Sub(loaded) <= t.Client.DegradedTTL+inTransit
+	if brief && found.Written() && !t.Kind.OnlyCopies {
+		return max(1, expires)
+	}
+	return t.LagLimit(loaded, expires)
+}

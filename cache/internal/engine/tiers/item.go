@@ -17,6 +17,8 @@ type Item struct {
 
 	// DeletePending means that an invalidation of the key was unconfirmed when the read began.
 	DeletePending bool
+	// Unwritable means that the store refused the invalidations of the key at that time.
+	Unwritable bool
 	// Guard, unless it is nil, is the lock under which other goroutines read the stamp.
 	Guard *sync.Mutex
 }
@@ -37,6 +39,12 @@ func (t *Tiers) Begin(item *Item, address base.Address) {
 	sequence, cutoff := t.Pending.Newest(address.Physical)
 	item.DeletePending = sequence != 0
 	item.Cutoff = cutoff
+	item.Unwritable = !t.Kind.Authoritative && t.refusesInvalidations(address.Physical)
+}
+
+func (t *Tiers) refusesInvalidations(physical string) bool {
+	refuses := func(key string) bool { return t.Client.Backend.RefusesWrites(context.Background(), key) }
+	return refuses(physical) || t.Kind.Tagged && refuses(t.Client.Tags.Key)
 }
 
 // Superseded reports whether the key or the whole cache was invalidated since the work began.
@@ -54,7 +62,7 @@ type ReadOptions struct {
 // that a probe can ask for a value that a replayed delete spares.
 func (t *Item) MayRead(options ReadOptions) bool {
 	switch {
-	case t.State == store.StateGranted:
+	case t.State == store.StateGranted, t.Unwritable:
 		return false
 	case t.DeletePending:
 		return options.Probe && t.Cutoff.Exact()

@@ -5,6 +5,7 @@ package tiers
 
 import (
 	"context"
+	"sync/atomic"
 	"time"
 
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
@@ -22,6 +23,7 @@ type Tiers struct {
 	Validity *validity.Scope
 	Pending  *pending.Queue
 
+	maxAge atomic.Int64 // see store.Settings
 	hints  *MissHints
 	find   func(name string) *Tiers
 	writes originalWrites
@@ -36,7 +38,7 @@ func New(c *base.Cache, hints *MissHints, find func(name string) *Tiers) *Tiers 
 	if c.Kind.HasLocal {
 		t.Local = newLocal(c, t.Validity)
 	}
-	t.Store = newStore(c, t.Validity, t.Local)
+	t.Store = newStore(c, t.Validity, t.Local, &t.maxAge)
 	t.Validity.Epochs.Store = t.Store
 	t.Validity.Epochs.Passive = c.Kind.Authoritative
 	t.Pending = newPending(t)
@@ -54,6 +56,14 @@ func (t *Tiers) successor() *Tiers {
 		return nil
 	}
 	return next
+}
+
+// LimitAge makes the entries of each tier count as expired from a time after their load. 0 removes that limit.
+func (t *Tiers) LimitAge(local, stored time.Duration) {
+	if t.Kind.HasLocal {
+		t.Local.LimitAge(local)
+	}
+	t.maxAge.Store(int64(stored))
 }
 
 // DiscardLoaded invalidates every entry that was loaded until now. It keeps the values that were set or added.
@@ -86,13 +96,14 @@ func newLocal(c *base.Cache, scope *validity.Scope) *local.Tier {
 	return tier
 }
 
-func newStore(c *base.Cache, scope *validity.Scope, tier *local.Tier) store.Store {
+func newStore(c *base.Cache, scope *validity.Scope, tier *local.Tier, maxAge *atomic.Int64) store.Store {
 	p := &c.Policy
 	s := c.Client.Backend.NewStore(store.Settings{
 		Name:          c.Name,
 		Layout:        c.Keys.Layout,
 		Epochs:        &scope.Epochs,
 		Counters:      &c.Counters.Counters,
+		MaxAge:        maxAge,
 		Local:         tier,
 		Hash:          c.Keys.Hash,
 		ShapeName:     c.Values.ShapeName,
@@ -110,7 +121,6 @@ func newStore(c *base.Cache, scope *validity.Scope, tier *local.Tier) store.Stor
 		RefreshAfter:  p.RefreshAfter,
 		ReplicaLag:    p.ReplicaLag,
 		CompressAbove: p.CompressAbove,
-		MaxValueBytes: p.MaxValueBytes,
 	})
 	if !c.Kind.Shared {
 		return s

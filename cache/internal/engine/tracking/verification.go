@@ -240,8 +240,7 @@ func (v *verification) limitLifetime(c check) {
 	if c.Digest != depend.NoEntry {
 		life = tiers.Lifetime{From: c.read.ServerTime.Now, TTL: c.read.TTL()}
 		if c.read.State == store.StateFound {
-			lagLimit := c.inner.LagLimit(c.read.Loaded(), life.End())
-			c.result.LagLimit = base.Earlier(c.result.LagLimit, lagLimit)
+			c.result.LagLimit = base.Earlier(c.result.LagLimit, c.inner.LagLimitOf(&c.read.Lookup))
 		}
 	}
 	list := c.result.List

@@ -207,6 +207,7 @@ func (s *Swapper) admit(condition Condition, c *Change, fill store.Fill) {
 	admitted := s.entries.Admit(&fill)
 	switch {
 	case admitted:
+		s.entries.LimitUnleased(&fill)
 		ownLifetime := fill.Expires != 0 || s.Values.TTLFor != nil
 		c.swap = store.Swap{Fill: fill, Loaded: s.Kind.AddsLikeLoad, KeepExpiry: condition == Replace && !ownLifetime, KeepValue: condition == Extend}
 	case s.HasPassed(c.Row.Expires): // since prepare checked it

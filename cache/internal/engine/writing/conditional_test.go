@@ -64,8 +64,7 @@ func TestAdd_OfferIsStoredLikeALoad(t *testing.T) {
 		Equal(t, "its digest", row.Digest, stored.Digest(payload))
 		f.Near("its load", row.Loaded, 0)
 		Equal(t, "the session's deadline", session.Until(), 0)
-		f.LeaveReplay("k")
-		Equal(t, "after a failover", f.Stored("k"), None)
+		f.Near("its expiry", row.Expires, DegradedTTL)
 	})
 }
 

@@ -58,9 +58,7 @@ func (wr *Writer) attemptSet(ctx context.Context, ops []setOp, mayRepeat bool) (
 		return nil
 	}
 	if err := wr.Enter(ctx); err != nil {
-		for _, op := range ops {
-			*op.result = err
-		}
+		wr.failUnsent(ctx, ops, err)
 		return nil
 	}
 	defer wr.Leave()
@@ -69,6 +67,16 @@ func (wr *Writer) attemptSet(ctx context.Context, ops []setOp, mayRepeat bool) (
 	repeat, unwritten := wr.settle(ops, mayRepeat)
 	wr.removeUnwritten(ctx, unwritten)
 	return repeat
+}
+
+// failUnsent fails ops that have not begun. With a loader, the source has probably changed, so their keys are invalidated.
+func (wr *Writer) failUnsent(ctx context.Context, ops []setOp, err error) {
+	for _, op := range ops {
+		*op.result = err
+	}
+	if !wr.Kind.OnlyCopies && !wr.Ended() {
+		wr.removeUnwritten(ctx, ops)
+	}
 }
 
 // writeAll takes the writes of ops through all their steps.
@@ -90,6 +98,7 @@ func (wr *Writer) newWrites(ops []setOp) (valid []setOp, writes []*write) {
 			continue
 		}
 		w.lastWins = wr.Kind.LastWriteWins
+		w.unleased = true
 		op.write = w
 		valid = append(valid, op)
 		writes = append(writes, w)
@@ -163,10 +172,8 @@ func (w *write) cutoff() store.Cutoff {
 		return store.Cutoff{}
 	case w.State == store.StateGranted:
 		return store.Cutoff{Extent: store.UpToTime(w.Granted.At)}
-	case w.began.Known:
-		return store.Cutoff{Extent: store.UpToTime(w.began.Latest)}
 	}
-	return store.Cutoff{Called: w.began.Now}
+	return store.CutoffOfCall(w.began)
 }
 
 // notKept returns ErrNotKept, with its cause unless that is nil.

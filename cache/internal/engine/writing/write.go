@@ -48,6 +48,7 @@ func NewWriter(t *tiers.Tiers, entries *entry.Converter, invalidator *tiers.Inva
 type write struct {
 	tiers.Item
 	lastWins bool // it must leave a value even if it races with another write
+	unleased bool // its value was read from the source before it took the lease
 
 	// These fields are set by begin.
 	sequence uint64 // its success confirms the deletes that were pending before
@@ -162,6 +163,9 @@ func (wr *Writer) prepare(w *write) bool {
 	}
 	if !wr.entries.Admit(&w.fill) {
 		return false
+	}
+	if w.unleased {
+		wr.entries.LimitUnleased(&w.fill)
 	}
 	// The invalid value of a write that is repeated could replace that of a later write.
 	if w.lastWins && wr.cacheInvalidated(w) {

@@ -202,11 +202,13 @@ func runCalls(t *testing.T, seed uint64, local bool) (log []string) {
 	}
 	log = append(log, fmt.Sprintf("%+v, hooks %v, loader %v", policy, names, loader != nil))
 
+	config := cache.Config{DegradedTTL: 5_400 * time.Millisecond}
 	var client *cache.Client
 	if local {
-		client = OpenLocal(t)
+		client = Must(cache.OpenLocal(config))
+		defer client.Close()
 	} else {
-		client = cachetest.NewRedis(t).Open(cache.Config{})
+		client = cachetest.NewRedis(t).Open(config)
 	}
 	c := MustNew(t, client, "item", loader, policy, hooks)
 	byName, _ := cache.NewIndex(c, "name", db.find, func(v item) string { return v.Name }) // nil without a loader

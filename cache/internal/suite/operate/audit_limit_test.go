@@ -115,7 +115,7 @@ func TestAudit_SamplesTheFirstHits(t *testing.T) {
 func TestAudit_KeyUnderAuditDoesNotUseUpTheLimit(t *testing.T) {
 	InNewsroom(t, func(t *testing.T, n *Newsroom) {
 		c := n.Suspect()
-		MustDo(t, c.Set(t.Context(), 2, Draft))
+		WriteThrough(t, c, 2, Draft)
 		n.Put(2, Edited)
 		for range 50 {
 			n.Read(c, Draft)
@@ -180,7 +180,7 @@ func TestAudit_ConfirmationGoesBeforeNewAudits(t *testing.T) {
 		slow := cache.Single(func(context.Context, int) (Article, error) { time.Sleep(130 * time.Millisecond); return Draft, nil })
 		busy := MustNew(t, c.Client(), "busy", slow, cache.Policy{TTL: time.Hour, AuditRate: 1, AuditLimit: 100})
 		for key := range 100 {
-			MustDo(t, busy.Set(t.Context(), key, Draft))
+			WriteThrough(t, busy, key, Draft)
 			Must(busy.Get(t.Context(), key))
 			time.Sleep(53 * time.Millisecond)
 		}

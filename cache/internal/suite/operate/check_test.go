@@ -48,7 +48,7 @@ func TestCheck_ReportsOnlyRealProblems(t *testing.T) {
 	t.Run("a cluster", func(t *testing.T) {
 		cluster := redistest.StartCluster(t)
 		mustFind(t, Open(t, cluster.Client(t), config))
-		mustFind(t, Open(t, cluster.Client(t, func(o *redis.ClusterOptions) { o.ReadOnly, o.ReadTimeout = true, time.Hour }), config), "replicas", "ReadTimeout")
+		mustFind(t, Open(t, cluster.Client(t, func(o *redis.ClusterOptions) { o.ReadTimeout = time.Hour }), config), "ReadTimeout")
 	})
 	t.Run("high latency", func(t *testing.T) {
 		server := redistest.Shared(t)

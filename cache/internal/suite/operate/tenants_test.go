@@ -34,7 +34,7 @@ func openTenants(t *testing.T, w *World, policy cache.Policy) *tenants {
 		}
 		return nil
 	})
-	all.Instance = w.LiveInstance(t, func(s *Setup) { s.Hook = count })
+	all.Instance = w.LiveInstance(t, func(s *Setup) { s.Hook = count }, LongDegradedTTL)
 
 	loader := cache.Loader[string, string](w.Load)
 	if policy.Authoritative {

@@ -246,7 +246,7 @@ func TestSetMany_FillsBothTiersInFewRoundTrips(t *testing.T) {
 	if s := here.Stats(); s.LocalFills < 1100 || s.LocalFills+s.LocalOvertaken+s.LocalRejected > 1200+fills.LocalFills+fills.LocalOvertaken+fills.LocalRejected {
 		t.Errorf("%+v; want nearly all 1200 in the local tier", s)
 	}
-	if ttl := server.Admin().TTL(ctx, PhysicalKey(t, here, "k5")).Val(); ttl < 50*time.Minute || ttl > time.Hour {
+	if ttl := server.Admin().TTL(ctx, PhysicalKey(t, here, "k5")).Val(); ttl <= 0 || ttl > a.Config().DegradedTTL {
 		t.Errorf("k5 lives for %v", ttl)
 	}
 

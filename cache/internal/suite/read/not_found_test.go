@@ -69,11 +69,9 @@ func TestNotFound_EndsWhenTheRowIsCreated(t *testing.T) {
 		seesImmediately(t, a, 1)
 		seesSoon(t, b, 1)
 	})
-	t.Run("Set", func(t *testing.T) {
+	t.Run("Update", func(t *testing.T) {
 		a, b, source := open(t)
-		if err := a.Set(t.Context(), key, Record{Key: key, Version: 7}); err != nil {
-			t.Fatal(err)
-		}
+		WriteThrough(t, a, key, Record{Key: key, Version: 7})
 		if r, err := a.GetResult(t.Context(), key); err != nil || r.Value.Version != 7 || r.Tier != cache.TierLocal {
 			t.Errorf("on A, immediately: %+v, %v; want the value from the local tier", r, err)
 		}

@@ -240,7 +240,7 @@ func TestRule9_TTLBoundsStaleness(t *testing.T) {
 	}
 	for name, change := range Changes {
 		run("reads do not extend it after "+name, func(t *testing.T, w *World) {
-			a := w.Instance(t, LocalTTL(cache.Off))
+			a := w.Instance(t, LocalTTL(cache.Off), LongDegradedTTL)
 			MustDo(t, change(t.Context(), w, a, "k", V1))
 			a.MustGet(t, "k", V1)
 			synctest.Wait()

@@ -143,16 +143,16 @@ func TestLargeValue_IsCompressedInRedis(t *testing.T) {
 	DropLocal(few.Client)
 	few.MustGetFrom(t, "few", strings.Repeat("x", 400), cache.TierRedis)
 
-	// A value that decompresses beyond the size limit, and a corrupt one.
-	MustDo(t, packs.Set(t.Context(), "bomb", strings.Repeat("x", 500_000)))
+	// The size limit applies only to writes, so that lowering it loses no value. A corrupt one is loaded again.
+	aboveLimit := strings.Repeat("x", 500_000)
+	MustDo(t, packs.Set(t.Context(), "above the limit", aboveLimit))
 	raw := w.Raw(t, packs, "large")
 	MustDo(t, w.Server.Admin().Set(t.Context(), plain.PhysicalKey(t, "large"), raw[:len(raw)-20]+strings.Repeat("z", 20), time.Minute).Err())
-	w.Put("bomb", V1)
 	w.Put("large", V1)
 	DropLocal(plain.Client)
-	plain.MustGetFrom(t, "bomb", V1, cache.TierLoader)
+	plain.MustGetFrom(t, "above the limit", aboveLimit, cache.TierRedis)
 	plain.MustGetFrom(t, "large", V1, cache.TierLoader)
-	if s := plain.Stats(); s.DecodeErrors != 2 {
-		t.Errorf("%d errors are counted, want 2", s.DecodeErrors)
+	if s := plain.Stats(); s.DecodeErrors != 1 {
+		t.Errorf("%d errors are counted, want 1", s.DecodeErrors)
 	}
 }

@@ -52,12 +52,16 @@ var faults = []fault{
 	},
 	{
 		name: "read-only", on: "standalone", begin: admin([]any{"replicaof", "127.0.0.1", "1"}, []any{"replicaof", "no", "one"}),
-		reads: byRedis, writes: unconfirmed, counted: "read_only", breaker: closed,
+		reads: byLoader, writes: unconfirmed, counted: "read_only", breaker: refusing,
 	},
 	{
 		name: "too few replicas", on: noSentinel, coverage: "yes",
 		begin: admin([]any{"config", "set", "min-replicas-to-write", "3"}, []any{"config", "set", "min-replicas-to-write", "0"}),
-		reads: byRedis, writes: unconfirmed, counted: "master_down", breaker: closed,
+		reads: byLoader, writes: unconfirmed, counted: "master_down", breaker: refusing,
+	},
+	{
+		name: "a snapshot has failed", on: noSentinel, coverage: "yes", begin: onNodes((*redistest.Server).FailSnapshot, (*redistest.Server).RepairSnapshot),
+		reads: byLoader, writes: unconfirmed, counted: "reply", breaker: refusing,
 	},
 	{
 		name: "loading its data", on: "standalone", begin: func(t *testing.T, w *faultyRedis) func() { return w.server.Loading(t) },
@@ -76,7 +80,7 @@ var faults = []fault{
 		name: "permissions revoked", on: everywhere, coverage: "yes", begin: admin(
 			[]any{"acl", "setuser", "default", "-get", "-mget", "-eval", "-evalsha"}, []any{"acl", "setuser", "default", "+@all"},
 		),
-		reads: byLoader, writes: unconfirmed, counted: "denied", breaker: closed,
+		reads: byLoader, writes: unconfirmed, counted: "denied", breaker: refusing,
 	},
 	{
 		name: "a master is dead: its keys", on: "cluster", coverage: "no", hangs: true, begin: deadMaster, wanted: onDead,

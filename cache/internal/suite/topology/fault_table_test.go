@@ -69,6 +69,13 @@ func (w *faultyRedis) nodes() []*redistest.Server {
 	return []*redistest.Server{w.server}
 }
 
+func (w *faultyRedis) primaries() int {
+	if w.cluster != nil {
+		return len(w.cluster.Nodes())
+	}
+	return 1
+}
+
 // client returns a Redis client that connects through the proxies.
 func (w *faultyRedis) client(t testing.TB) redis.UniversalClient {
 	switch {
@@ -143,7 +150,7 @@ type fault struct {
 	reads   string // the source of results for Get and GetMany
 	writes  string // the result of Update and Invalidate
 	counted string // the error kinds in ClientStats.RedisErrors; slashes separate alternatives
-	breaker string // opens, or stays closed
+	breaker string // opens, closed or refusing
 }
 
 const (
@@ -153,6 +160,7 @@ const (
 	unconfirmed = "ErrUnconfirmed"
 	opens       = "opens"
 	closed      = "stays closed"
+	refusing    = "counts as open"
 )
 
 // row returns the fault's line in the documented table.
@@ -207,6 +215,9 @@ func (f *fault) test(t *testing.T, on string) {
 	before := w.a.Client.Stats().RedisErrors
 
 	end := f.begin(t, w)
+	if f.breaker == refusing {
+		Eventually(t, "every node has refused three heartbeats", func() bool { return w.a.Client.Stats().OpenBreakers == w.primaries() })
+	}
 	f.reading(t, w, keys[:40])
 	f.writing(t, w, updated, invalidated)
 	f.counting(t, before, w.a.Client.Stats())

@@ -309,7 +309,7 @@ func TestAuthoritative_CheckReportsEviction(t *testing.T) {
 
 func TestAuthoritative_CheckReportsEvictionUnderOpenLocal(t *testing.T) {
 	client := OpenLocal(t)
-	codes := Must(cache.New[int, int](client, "code", nil, cache.Policy{TTL: time.Hour, Authoritative: true, LocalEntries: 100}))
+	codes := Must(cache.New[int, int](client, "code", nil, cache.Policy{TTL: time.Hour, Authoritative: true, Access: cache.GrantsAccess, LocalEntries: 100}))
 	for key := range 200 {
 		if found := client.Check(t.Context()); key == 100 && len(found) != 0 || key == 199 && len(found) != 1 {
 			t.Errorf("after %d values: %v", key, found)

@@ -34,7 +34,7 @@ func TestTags_NoStaleValueWhileTagNodeIsDown(t *testing.T) {
 	for cluster.NodeFor(PhysicalKey(t, writer, key)) == tagNode {
 		key += "k"
 	}
-	MustDo(t, writer.Set(t.Context(), key, OldRow))
+	WriteThrough(t, writer, key, OldRow)
 	db.Fail(errDown)
 	Eventually(t, "a stale value", func() bool { r, _ := writer.GetResult(t.Context(), key); return r.Stale })
 	MustDo(t, writer.Client().InvalidateTags(t.Context(), "red"))

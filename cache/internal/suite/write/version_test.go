@@ -35,7 +35,7 @@ func TestVersion_LaggingSourceDoesNotRestoreAnOldRow(t *testing.T) {
 		policy := cache.Policy{TTL: time.Minute, Jitter: cache.Off, RefreshAfter: 0.5, StaleTTL: time.Minute}
 		client, second := dial(), dial()
 		c, other := MustNew(t, client, "row", m.Load, policy, byNumber), MustNew(t, second, "row", m.Load, policy, byNumber)
-		MustDo(t, c.Set(t.Context(), 1, version(2)))
+		WriteThrough(t, c, 1, version(2))
 		CheckGet(t, other, m, 1, version(2), false, cache.WhyHit, 0)
 		time.Sleep(40 * time.Second)
 		// This read starts a refresh, which may call the loader before the read returns.

@@ -1,0 +1,60 @@
+package lock
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/go-nearside/nearside/internal/transport"
+)
+
+// A server that restarts without its locks would grant them again while their holders are still working. It therefore grants none
+// until those must have noticed; see lua/acquire.lua. A server that was running when the locker was created is exempt, because
+// that may be its first start. Redlock has a rule of its own.
+
+// restartDelay returns the time after which the holder of a lost lock has stopped: its lease has expired, or it has had as long as
+// the default TTL to complete a renewal.
+func (o *Options) restartDelay() time.Duration { return min(o.TTL, max(0, o.RenewEvery)+defaultTTL) }
+
+var errRestarted = fmt.Errorf("%w: it has restarted without its locks, and grants none until their holders must have noticed", ErrUnavailable)
+
+// firstServers holds the run IDs of the servers that were running when a locker was created.
+type firstServers struct {
+	ids    atomic.Pointer[string] // nil until listed is closed
+	listed chan struct{}
+}
+
+// list must be called once. It omits a server that does not reply, which may be restarting.
+func (f *firstServers) list(ctx context.Context, calls transport.Calls, prefix string) {
+	defer close(f.listed)
+	var ids []string
+	if calls.Clustered() {
+		infos, _ := calls.Info(ctx, "server")
+		for _, info := range infos {
+			ids = append(ids, transport.InfoField(info, "run_id"))
+		}
+	} else { // the address may lead to several shards
+		report, _ := transport.Survey(ctx, calls.Do, prefix, "")
+		ids = report.RunIDs
+	}
+	f.ids.Store(new(strings.Join(ids, " ")))
+}
+
+// text returns the IDs that are known so far.
+func (f *firstServers) text() string {
+	if ids := f.ids.Load(); ids != nil {
+		return *ids
+	}
+	return ""
+}
+
+// include waits for the list, and reports whether it has a run ID.
+func (f *firstServers) include(ctx context.Context, runID string) bool {
+	select {
+	case <-f.listed:
+	case <-ctx.Done():
+	}
+	return runID != "" && strings.Contains(f.text(), runID)
+}
