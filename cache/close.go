@@ -34,12 +34,12 @@ func (c *clientState) end() {
 	deadline := time.Now().Add(closeGrace + 2*(c.config.ReadBudget+c.config.WriteBudget))
 	early := deadline.Add(-c.config.WriteBudget) // leaves time for pending deletes, even if other work hangs
 	c.ticking.Close(time.Until(early))
-	repairs := c.repairer.Close(early)
-	discards := make(chan int, 1)
-	go func() { discards <- c.finishUpkeep(deadline) }()
+	repairs := c.repairer.Work.Close(time.Until(early))
+	var upkeep sync.WaitGroup
+	upkeep.Go(func() { c.finishUpkeep(deadline) })
 	flights := c.rt.Work.Close(time.Until(early)) + c.deletes.Close(time.Until(early)) + c.retries.Close(time.Until(early))
 	unconfirmed := c.flushQueues(deadline)
-	repairs += <-discards
+	upkeep.Wait()
 	c.finishTokens(deadline)
 	unobserved := c.unobserve()
 	bus := make(chan error, 1)

@@ -28,16 +28,14 @@ func (c *clientState) sendUpkeep(ctx context.Context) {
 	<-c.upkeepTurn
 }
 
-// finishUpkeep makes a last attempt at Close, because the process may have been too short-lived for the monitor. It returns
-// the number of discards that are not recorded.
-func (c *clientState) finishUpkeep(deadline time.Time) (lost int) {
+// finishUpkeep makes a last attempt at Close, because the process may have been too short-lived for the monitor.
+func (c *clientState) finishUpkeep(deadline time.Time) {
 	if c.Local() {
-		return 0
+		return
 	}
 	ctx, cancel := context.WithDeadline(context.Background(), deadline)
 	defer cancel()
 	c.sendUpkeep(ctx)
-	return c.redis.UpkeepLeft()[store.UpkeepDiscard]
 }
 
 // finishTokens repeats finishUpkeep for the tokens of the changes that were sent during Close.

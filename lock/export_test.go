@@ -60,5 +60,5 @@ func (l *Locker) ReleaseUnanswered(name string) bool {
 	return err == nil && l.releaseOne(l.nodes[0], &release{spec: p, owner: newOwner()})
 }
 
-// AwaitFirstServers waits until the locker has asked which servers are running.
-func (l *Locker) AwaitFirstServers() { <-l.nodes[0].first.listed }
+// ListedFirstServers reports whether the locker has asked which servers are running.
+func (l *Locker) ListedFirstServers() bool { return l.nodes[0].first.ids.Load() != nil }

@@ -23,7 +23,7 @@ type copier struct {
 
 // acquireArgs identifies an acquire by its argument count: evalsha, the script, 3, its keys and the five in
 // acquire.lua.
-const acquireArgs = 13
+const acquireArgs = 14
 
 // sentArg is the position of the time at which it was sent.
 const sentArg = 10

@@ -95,7 +95,7 @@ type node struct {
 
 func newNode(rdb redis.UniversalClient, budget time.Duration) *node {
 	n := &node{releases: releases{more: make(chan struct{}, 1)}, calls: transport.New(rdb, budget), clocks: make([]*servertime.Clock, 1)}
-	n.first.listed = make(chan struct{})
+	n.first.at = time.Now()
 	if n.calls.Clustered() {
 		n.clocks = make([]*servertime.Clock, 16)
 	}
@@ -129,27 +129,17 @@ type lockSpec struct {
 // floorInSlot returns the key of the fence floor for the lock's slot.
 func (p lockSpec) floorInSlot() string { return p.floor + "{" + slot.Tag(slot.Of(p.lock)) + "}" }
 
-// acquire requests a lock.
-func (n *node) acquire(ctx context.Context, p lockSpec, owner string, waits bool) response {
-	a := n.acquireInTime(ctx, p, owner, waits)
-	listWasLate := a.outcome == outcomeRestarted && p.minUptime == "" && n.first.include(ctx, a.detail)
-	if listWasLate {
-		return n.acquireInTime(ctx, p, owner, waits)
-	}
-	return a
-}
-
-// acquireInTime sends the script of acquire. The command carries its send time, so that a delayed copy has no effect.
+// acquire requests a lock. The command carries its send time, so that a delayed copy has no effect.
 // If Redis cannot rule out that it is such a copy, it is resent with a newer time; after three
 // attempts the lock counts as busy.
-func (n *node) acquireInTime(ctx context.Context, p lockSpec, owner string, waits bool) (a response) {
+func (n *node) acquire(ctx context.Context, p lockSpec, owner string, waits bool) (a response) {
 	sent := n.clock(p).Reading().Earliest // 0 if it is not known
 	for range 3 {
 		if p.ended != nil && p.ended.Load() { // after sent was taken, so a later release makes this command late
 			return response{outcome: outcomeEnded}
 		}
 		a = retryOnce(ctx, func() response {
-			return n.send(ctx, acquireScript, p, p.floor, owner, p.millis, flag(waits), p.minUptime, sent.Text(), p.restartDelay, n.first.text())
+			return n.send(ctx, acquireScript, p, p.floor, owner, p.millis, flag(waits), p.minUptime, sent.Text(), p.restartDelay, n.first.text(), n.first.age())
 		})
 		if a.outcome == outcomeHeld && a.left == unknownUptime {
 			return n.checkUptime(ctx, p, a)
@@ -200,7 +190,7 @@ func retryOnce(ctx context.Context, call func() response) response {
 // send runs a script and parses its reply. The transport may resend any script but the release, whose second
 // reply would wrongly report a lost lock.
 func (n *node) send(ctx context.Context, script *transport.Script, p lockSpec, args ...string) response {
-	all := [9]string{p.fence}
+	all := [10]string{p.fence}
 	multiKey := &n.calls.Topology().MultiKey
 	crossSlot := multiKey.CrossSlot()
 	copy(all[1:], args)

@@ -20,15 +20,14 @@ func (o *Options) restartDelay() time.Duration { return min(o.TTL, max(0, o.Rene
 
 var errRestarted = fmt.Errorf("%w: it has restarted without its locks, and grants none until their holders must have noticed", ErrUnavailable)
 
-// firstServers holds the run IDs of the servers that were running when a locker was created.
+// firstServers describes the servers that were running when a locker was created.
 type firstServers struct {
-	ids    atomic.Pointer[string] // nil until listed is closed
-	listed chan struct{}
+	at  time.Time
+	ids atomic.Pointer[string] // their run IDs; nil until list has returned
 }
 
-// list must be called once. It omits a server that does not reply, which may be restarting.
+// list asks the servers for their run IDs. Without them, their uptime has to do, which has only whole seconds.
 func (f *firstServers) list(ctx context.Context, calls transport.Calls, prefix string) {
-	defer close(f.listed)
 	var ids []string
 	if calls.Clustered() {
 		infos, _ := calls.Info(ctx, "server")
@@ -50,11 +49,5 @@ func (f *firstServers) text() string {
 	return ""
 }
 
-// include waits for the list, and reports whether it has a run ID.
-func (f *firstServers) include(ctx context.Context, runID string) bool {
-	select {
-	case <-f.listed:
-	case <-ctx.Done():
-	}
-	return runID != "" && strings.Contains(f.text(), runID)
-}
+// age returns the milliseconds since the locker was created.
+func (f *firstServers) age() string { return transport.Millis(time.Since(f.at)) }

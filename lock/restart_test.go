@@ -16,7 +16,7 @@ import (
 // connectedLocker returns a locker that has reached its server.
 func connectedLocker(t *testing.T, rdb redis.UniversalClient, options lock.Options) *lock.Locker {
 	l := newLocker(t, rdb, options)
-	l.AwaitFirstServers()
+	redistest.Eventually(t, "the first contact", l.ListedFirstServers)
 	return l
 }
 

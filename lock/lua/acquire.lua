@@ -7,7 +7,8 @@ local callerWaits = ARGV[3] == '1'
 local minUptime = ARGV[4] -- for Redlock, the milliseconds needed to vote; otherwise ''
 local sent = tonumber(ARGV[5]) -- a server time before the command was sent
 local restartDelay = tonumber(ARGV[6]) -- the milliseconds for which a server that has lost its locks grants none; see restart.go
-local firstServers = ARGV[7] -- the run IDs of those to which that does not apply
+local firstServers = ARGV[7] -- the run IDs of those to which that does not apply, or '' if they are unknown
+local lockerAge = tonumber(ARGV[8]) -- in milliseconds
 
 local t = now()
 local function uptime() -- a lower bound, or -1 if the caller has to check it
@@ -41,23 +42,26 @@ if sent > t or t - sent >= late or at >= sent then return {'late', fence, 0, t} 
 local up = uptime()
 if minUptime ~= '' and up ~= -1 and up <= tonumber(minUptime) then return {'restarted', rejectInTransit(t), 0, t} end
 
--- Returns the run ID of the server if it has started within restartDelay, and has neither replicated nor replayed its locks.
+-- Reports whether the server has started within restartDelay, and has neither replicated nor replayed its locks. The second result
+-- is whether it may have been running when the locker was created.
 local function recentRestart(hasFloor)
   local info = restartDelay > 0 and redis.pcall('INFO', 'server')
   local seconds = type(info) == 'string' and string.match(info, 'uptime_in_seconds:(%d+)')
-  if not seconds or (seconds - 1) * 1000 >= restartDelay then return nil end
+  if not seconds or (seconds - 1) * 1000 >= restartDelay then return false end
   info = redis.call('INFO', 'default')
   local promoted = string.find(info, 'total_net_repl_input_bytes:[1-9]')
   local replayed = hasFloor and string.find(info, 'aof_enabled:1', 1, true)
-  return not promoted and not replayed and string.match(info, 'run_id:(%w+)') or nil
+  local isFirst = string.find(firstServers, string.match(info, 'run_id:(%w+)') or '', 1, true)
+  return not promoted and not replayed, isFirst or firstServers == '' and (seconds + 1) * 1000 > lockerAge
 end
 
 -- The floor is raised a second ahead, so that few acquisitions have to write it, or to look for a restart.
 fence = math.max(fence + 1, t)
 local floor = tonumber(redis.call('GET', floorKey) or 0) or 0
 local raisesFloor = floor < t + 500000
-local restarted = raisesFloor and recentRestart(floor > 0)
-if restarted and not string.find(firstServers, restarted, 1, true) then return {'restarted', rejectInTransit(t), 0, t, restarted} end
+local restarted, exempt
+if raisesFloor then restarted, exempt = recentRestart(floor > 0) end
+if restarted and not exempt then return {'restarted', rejectInTransit(t), 0, t} end
 if floor > t + 1000000 then -- the clock was set back
   fence = math.max(fence, floor + 1)
   redis.call('SET', floorKey, digits(fence), 'PX', digits(hour))

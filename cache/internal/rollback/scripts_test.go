@@ -9,5 +9,6 @@ import (
 
 func TestScripts_UseOnlyDefinedNames(t *testing.T) {
 	luatest.CheckNames(t, "marks.lua", marksLibrary.Link(marksLua))
+	luatest.CheckNames(t, "stamps.lua", marksLibrary.Link(stampsLua))
 	luatest.CheckNames(t, "records.lua", store.Library.Link(recordsLua))
 }

@@ -78,7 +78,7 @@ func (m marks) process() *process {
 	w := NewWatch(Config{
 		Clock: servertime.NewClock(), Log: slog.New(slog.NewTextHandler(&p.log, nil)), Interval: time.Hour,
 		Keys:     func(context.Context) []string { return []string{m.key} },
-		OnMarked: func(string) {}, OnUnmarked: func(context.Context, string, error) {},
+		OnServer: func() {}, OnMarked: func(string) {}, OnUnmarked: func(context.Context, string, error) {},
 		Send: send, HeardSince: func() servertime.Client { return 7 }, OnLoss: func(l *Loss) { p.losses = append(p.losses, l) },
 	})
 	p.primary = w.setKeys(m.t.Context(), []string{m.key}, 0)[0]

@@ -284,10 +284,9 @@ func (m *memoryStore) AwaitDurability(_ context.Context, physical []string) []er
 }
 
 // These have nothing to do, because this store never goes back to older data.
-func (m *memoryStore) DiscardLoaded(context.Context) bool { return true }
 func (m *memoryStore) ReceiveDiscard(string) bool         { return false }
 func (m *memoryStore) DiscardedBefore() servertime.Server { return 0 }
-func (m *memoryStore) RepeatUpkeep(bool)                  {}
+func (m *memoryStore) RepeatUpkeep()                      {}
 
 // ClaimRepair and AnnounceRepair do nothing, because there are no other processes.
 func (m *memoryStore) ClaimRepair(context.Context, Sender, time.Duration) bool { return true }

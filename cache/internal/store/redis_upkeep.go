@@ -16,7 +16,6 @@ type UpkeepKind uint8
 
 const (
 	UpkeepPersist UpkeepKind = iota // removes the TTL of an epoch, which a later process would do too
-	UpkeepDiscard                   // see redis_discard.go
 	UpkeepToken                     // see historyWriter.recordLater
 )
 

@@ -86,17 +86,12 @@ type Store interface {
 	ClaimRepair(ctx context.Context, send Sender, ttl time.Duration) bool
 	// AnnounceRepair publishes replayed deletes under RepairName, and renews the claim.
 	AnnounceRepair(ctx context.Context, send Sender, repairs []Repair, ttl time.Duration)
-	// DiscardLoaded makes the entries that were loaded until now misses, whose loads then replace them. It spares those
-	// that may be the only copies. It applies to this process at once, and to the others after Redis.SendUpkeep.
-	// It waits for the server's time, and fails only if the client closes first.
-	DiscardLoaded(ctx context.Context) (ok bool)
 	// ReceiveDiscard applies the text of a message under DiscardName, and reports whether it was news.
 	ReceiveDiscard(text string) (changed bool)
-	// DiscardedBefore returns the server's time at the latest DiscardLoaded that this process knows of, or 0.
+	// DiscardedBefore returns the server's time at the latest discard that this process knows of, or 0; see redis_discard.go.
 	DiscardedBefore() servertime.Server
-	// RepeatUpkeep queues the writes for Redis.SendUpkeep again, because Redis may have lost them. That includes the
-	// record of the latest discard only if discard is set.
-	RepeatUpkeep(discard bool)
+	// RepeatUpkeep queues the writes for Redis.SendUpkeep again, because Redis may have lost them.
+	RepeatUpkeep()
 	// LagEnds returns when Settings.ReplicaLag ends after the last write or invalidation of each key, or 0
 	// if it has ended. An unknown time counts as just now.
 	LagEnds(ctx context.Context, physical []string) []servertime.Client
@@ -331,6 +326,6 @@ type Description struct {
 	Age, FreshFor, StaleFor time.Duration // of a usable entry; negative once they have passed
 	Loading, Writing        bool          // some process holds the lease
 
-	// DiscardedVersion is the version of an entry that DiscardLoaded covers, or 0.
+	// DiscardedVersion is the version of an entry that a discard covers, or 0.
 	DiscardedVersion uint64
 }

@@ -280,6 +280,9 @@ func formAt(key, raw string) string {
 		const header, length, kind = 29, 4, 5
 		return fmt.Sprintf("%q with %q", raw[:kind], raw[header+length:][:kind])
 	}
+	if strings.HasPrefix(key, marksKey+":checked:") {
+		return fmt.Sprintf("a stamp with %d fields", len(strings.Fields(raw)))
+	}
 	return formOf(raw)
 }
 

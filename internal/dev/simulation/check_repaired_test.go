@@ -13,8 +13,8 @@ import (
 )
 
 // Repaired: when Redis goes back in time, a cache is invalidated only if no process can replay the difference. Fresh
-// checks that one of the two happens. A cache without a loader loses only its loaded entries. One that grants
-// access is emptied only if a removal was lost, and a loss is reported only if a change was.
+// checks that one of the two happens. One that grants access is emptied only if a removal was lost, or if no process
+// has survived a restart. A loss is reported only if a change was lost.
 
 // repairGrace is how long a process waits before it invalidates a cache that it cannot replay.
 const repairGrace = 3 * time.Second
@@ -24,7 +24,7 @@ type giveUp struct {
 	process    *process
 	cache      cacheName
 	at         time.Duration
-	onlyLoaded bool // the values that were set are kept
+	noSurvivor bool // it has found the stamp of another server
 }
 
 // lossReport records that a process has logged a loss of authoritative values.
@@ -56,19 +56,19 @@ func (l giveUpLog) WithAttrs(attrs []slog.Attr) slog.Handler {
 func (l giveUpLog) Handle(ctx context.Context, r slog.Record) error {
 	w := l.p.w
 	all := strings.Contains(r.Message, "this cache is invalidated") || strings.Contains(r.Message, "this cache is emptied")
-	onlyLoaded := strings.Contains(r.Message, "loaded entries are discarded") && l.cache != values // which has none
+	noSurvivor := strings.Contains(r.Message, "no process has had this cache open")
 	if strings.Contains(r.Message, "a Redis primary has lost") {
 		w.locked(func() {
 			w.lossReports = append(w.lossReports, lossReport{l.p, w.now(), strings.Contains(r.Message, "or evicted")})
 			w.events = append(w.events, event{w.now(), l.p.name, "reports a loss"})
 		})
 	}
-	if all || onlyLoaded {
+	if all {
 		w.locked(func() {
 			if l.p.dead() { // the simulation closes a killed process, none of whose commands reach Redis
 				return
 			}
-			w.giveUps = append(w.giveUps, giveUp{l.p, l.cache, w.now(), onlyLoaded})
+			w.giveUps = append(w.giveUps, giveUp{l.p, l.cache, w.now(), noSurvivor})
 			w.events = append(w.events, event{w.now(), l.p.name, "cannot replay " + string(l.cache) + ", and invalidates it"})
 		})
 	}
@@ -85,19 +85,66 @@ func (k *checker) checkGiveUps() (calls []*call) {
 		calls = append(calls, c)
 
 		switch {
-		case g.cache == values && k.config.Access != cache.GrantsAccess:
+		case g.cache == values && k.config.Authoritative && k.config.Access != cache.GrantsAccess:
 			k.failCall("Repaired: emptied", c, "was made by the library, although the values do not grant access")
-		case g.cache == fetched && !g.onlyLoaded:
-			k.failCall("Repaired: emptied", c, "was made by the library, although a cache without a loader may hold only copies")
-		case g.cache.hasLoader() && g.onlyLoaded:
-			k.failCall("Repaired: kept", c, "has spared the values that were set, although the cache has a loader")
+		case g.noSurvivor:
+			k.checkNoSurvivor(g, c)
 		case !slices.ContainsFunc(k.faults, func(f *step) bool { return k.mayNeedGiveUp(f, g) }):
 			k.failCall("Repaired: needless invalidation", c, "was made by the library, although every loss could be replayed")
-		case g.cache == values && !k.mayHaveLost(g.at, k.removesDuring):
+		case g.cache == values && k.config.Authoritative && !k.mayHaveLost(g.at, k.removesDuring):
 			k.failCall("Repaired: needless logout", c, "was made by the library, although no removal was lost")
 		}
 	}
 	return calls
+}
+
+// checkNoSurvivor checks that the latest server may have had no survivor, and that only a restart loses values.
+func (k *checker) checkNoSurvivor(g giveUp, c *call) {
+	var last *step
+	for _, f := range k.faults {
+		if f.is(restart, failover) && f.end() < g.at {
+			last = f
+		}
+	}
+	switch {
+	case last == nil || k.hasSurvivor(last):
+		k.failCall("Repaired: needless invalidation", c, "was made by the library, although a process has survived")
+	case last.action == failover && (g.cache == values || g.cache == fetched):
+		k.failCall("Repaired: needless logout", c, "was made by the library after a promotion")
+	}
+}
+
+// hasSurvivor reports whether a process had certainly stamped the caches before a change of the server, and was undisturbed after it.
+func (k *checker) hasSurvivor(f *step) bool {
+	during := span{f.at - repairGrace - time.Second, f.end() + repairGrace}
+	return slices.ContainsFunc(k.processes, func(p *process) bool {
+		return p.life.start < during.start && !k.faultDuring(during, func(other *step) bool { return other != f && p.separates(other) })
+	})
+}
+
+// repairedAfterReboot returns when the suspect's cache must have been invalidated, because no process has survived the loss.
+func (s *suspect) repairedAfterReboot() time.Duration {
+	name := s.origin.cache
+	irreplaceable := name == values && s.config.Authoritative && s.config.Access != cache.GrantsAccess
+	if irreplaceable || !s.config.hasBus() || s.config.Anonymous {
+		return everything
+	}
+	for _, f := range s.faults {
+		lost := f.wentBack() && f.lossSpan().overlaps(s.invalidation.call.span)
+		invalidates := f.action == restart || name.hasLoader()
+		if !lost || !invalidates || slices.ContainsFunc(s.processes, func(p *process) bool { return p.life.start < f.at }) {
+			continue
+		}
+		stamped := f.at - f.loss - repairGrace - time.Second
+		alone := stamped > 0 && !s.faultDuring(span{stamped, s.call.end}, func(other *step) bool {
+			return other != f && !other.affectsDatabase() && (other.action != kill || other.at > f.at || other.at < f.at-f.loss)
+		})
+		evicted := slices.ContainsFunc(s.faults, func(other *step) bool { return other.action == evict && s.tookMarks(other) })
+		if alone && !evicted {
+			return max(f.end(), s.call.process.life.start) + recovery + repairGrace
+		}
+	}
+	return everything
 }
 
 // checkLossReports checks that each report has a cause.
@@ -196,7 +243,7 @@ func (k *checker) retryMayFail(c *call, during span) bool {
 // knew of its invalidation is left.
 func (s *suspect) repairedByGiveUp() time.Duration {
 	name, earliest := s.origin.cache, everything
-	mayBeInvalidated := name.hasLoader() || name == fetched || name == values && s.config.Access == cache.GrantsAccess
+	mayBeInvalidated := name.hasLoader() || name == fetched || !s.config.Authoritative || s.config.Access == cache.GrantsAccess
 	if !mayBeInvalidated || !s.config.hasBus() || s.invalidation.call.action == replace || !s.invalidation.call.confirmed() {
 		return everything
 	}

@@ -112,7 +112,7 @@ func (k *checker) mayHoldLease(slot int, c *call, during span) bool {
 
 // separates reports whether a fault comes between a process and Redis.
 func (p *process) separates(f *step) bool {
-	return f.affects(p.slot) && (f.affectsNetwork() || f.is(restart, failover, pause))
+	return f.affects(p.slot) && (f.affectsNetwork() || f.is(restart, failover, pause, refuse))
 }
 
 // connected reports whether a process has a working connection to Redis throughout a span.

@@ -83,11 +83,11 @@ var ownBatch = exception{"key of the loader's own batch", func(s *suspect) bool 
 var ordinaryExceptions = []exception{
 	{"unconfirmed invalidation", func(s *suspect) bool {
 		c := s.invalidation.call
-		return !c.confirmed() && c.process != s.call.process && !s.overdue(s.recovered(c.process, c.end))
+		return !c.confirmed() && c.process != s.call.process && !s.overdue(s.recovered(c.process, c.end)) && !s.knowsOfRefusal()
 	}},
 	{"invalidation lost in a failover", func(s *suspect) bool {
 		at, lost := s.replayed(s.invalidation.call, s.call.end)
-		notYetRepaired := !s.overdue(min(at, s.repairedBySubscriber(), s.repairedByGiveUp()))
+		notYetRepaired := !s.overdue(min(at, s.repairedBySubscriber(), s.repairedByGiveUp(), s.repairedAfterReboot()))
 		return lost && (notYetRepaired || s.deniedOnAnotherClock())
 	}},
 	{"value loaded during an outage", func(s *suspect) bool {
@@ -128,6 +128,16 @@ var ordinaryExceptions = []exception{
 			return lost || !c.confirmed()
 		})
 	}},
+}
+
+// knowsOfRefusal reports whether the suspect's process has had three heartbeats to notice that Redis refuses invalidations.
+func (s *suspect) knowsOfRefusal() bool {
+	authoritative := s.call.cache == values && s.config.Authoritative
+	return s.config.hasBus() && !authoritative && slices.ContainsFunc(s.faults, func(f *step) bool {
+		noticed := max(f.at, s.call.process.life.start) + 3*(s.config.Heartbeat+writeTrips*s.config.roundTrip())
+		disturbed := s.faultDuring(span{f.at, s.call.end}, func(other *step) bool { return other != f && s.call.process.separates(other) })
+		return f.action == refuse && noticed < s.call.start && s.call.end < f.end() && !disturbed
+	})
 }
 
 // allowedIfOrdinary reports whether an ordinary read could return the suspect's value.

@@ -83,6 +83,8 @@ func generate(seed uint64) scenario {
 	g.config.Large = g.chance(0.3)
 	g.addExtends()
 	g.addQuietLoss()
+	g.addRefusal()
+	g.addReboot()
 	g.addTenants()
 	return scenario{seed: seed, config: g.config, steps: g.steps}
 }
@@ -362,16 +364,10 @@ func (g *generator) addRestore() {
 	if g.now < g.serverDownTill {
 		return
 	}
-	some := func(newStep func(cacheName) step) {
-		for range 2 + g.IntN(6) {
-			g.add(newStep(pick(g, g.config.Caches...)))
-			g.now += g.between(time.Millisecond, 300*time.Millisecond)
-		}
-	}
 	outage := func() time.Duration { return g.between(time.Millisecond, 3*time.Second) }
 	saved := g.now
 	g.now += g.between(time.Millisecond, time.Second)
-	some(g.write)
+	g.addSome(g.write)
 	if g.chance(0.3) {
 		g.add(step{action: kill, process: g.process(), duration: g.between(100*time.Millisecond, 2*time.Second)})
 		g.now += g.between(time.Second, 8*time.Second)
@@ -387,15 +383,15 @@ func (g *generator) addRestore() {
 		empty := step{action: restart, process: allProcesses, duration: outage(), loss: everything}
 		g.add(empty)
 		g.now += empty.duration + g.between(time.Millisecond, 3*time.Second)
-		some(g.read)
-		some(g.write)
+		g.addSome(g.read)
+		g.addSome(g.write)
 	}
 	s.loss = g.now - saved
 	g.add(s)
 
 	g.serverDownTill = g.now + s.duration + time.Millisecond
 	g.now = g.serverDownTill + pick(g, 0, 2*recovery+repairGrace+time.Second)
-	some(g.read)
+	g.addSome(g.read)
 }
 
 // addExtends turns some reads of the cache values into calls of Extend.
@@ -425,10 +421,7 @@ func (g *generator) addQuietLoss() {
 			g.now += g.between(time.Millisecond, 300*time.Millisecond)
 		}
 	}
-	for _, s := range g.steps {
-		g.now = max(g.now, s.end())
-	}
-	g.now += 2*recovery + repairGrace
+	g.awaitQuiet()
 	some(1, g.write)
 
 	saved := g.now
@@ -451,6 +444,61 @@ func (g *generator) addQuietLoss() {
 	some(pick(g, 0, 1.0), g.write)
 	g.now += 2*recovery + repairGrace + time.Second
 	some(1, g.read)
+}
+
+// awaitQuiet moves to a time at which the effects of all steps have ended.
+func (g *generator) awaitQuiet() {
+	for _, s := range g.steps {
+		g.now = max(g.now, s.end())
+	}
+	g.now += 2*recovery + repairGrace
+}
+
+// addSome adds a few calls in a row.
+func (g *generator) addSome(newStep func(cacheName) step) {
+	for range 2 + g.IntN(6) {
+		g.add(newStep(pick(g, g.config.Caches...)))
+		g.now += g.between(time.Millisecond, 300*time.Millisecond)
+	}
+}
+
+// addRefusal ends a scenario with a server that answers reads but refuses writes, while rows keep changing.
+func (g *generator) addRefusal() {
+	if g.config.OpenLocal || !g.chance(0.15) {
+		return
+	}
+	g.awaitQuiet()
+	g.addSome(g.read)
+	s := step{action: refuse, process: allProcesses, duration: g.between(time.Second, 20*time.Second)}
+	g.add(s)
+	for end := g.now + s.duration + time.Second; g.now < end; g.now += g.between(time.Millisecond, 3*time.Second) {
+		g.addSome(pick(g, g.read, g.read, g.write))
+	}
+}
+
+// addReboot ends a scenario with a change of the server that no process survives.
+func (g *generator) addReboot() {
+	if !g.config.hasBus() || !g.chance(0.15) {
+		return
+	}
+	g.awaitQuiet()
+	g.addSome(g.write)
+	g.addSome(g.read)
+	saved := g.now
+	g.now += time.Millisecond
+	g.addSome(g.write)
+
+	s := step{action: pick(g, restart, failover), process: allProcesses, duration: g.between(time.Millisecond, 3*time.Second)}
+	for slot := range g.config.Processes {
+		g.add(step{action: kill, process: slot, duration: time.Second + g.between(time.Millisecond, 4*time.Second)})
+		g.now += time.Millisecond
+	}
+	s.loss = g.now - saved
+	g.add(s)
+	g.now += 5 * time.Second
+	g.addSome(pick(g, g.read, g.write))
+	g.now += 2*recovery + repairGrace
+	g.addSome(g.read)
 }
 
 // addSweep adds enough invalidations to exceed a batch. Without Redis they are cheap, so there are enough to

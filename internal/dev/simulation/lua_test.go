@@ -60,6 +60,9 @@ func (in *interpreter) run(reply *server.Peer, sha string, keys, args []string, 
 	}
 	in.command = command
 	if err := l.CallByParam(lua.P{Fn: in.compiled[sha], NRet: 1, Protect: true}); err != nil {
+		if raised, ok := err.(*lua.ApiError).Object.(*lua.LTable); ok { // the result of redis.pcall
+			return errors.New(raised.RawGetString("err").String())
+		}
 		return errors.New(strings.ReplaceAll(err.Error(), "\n", " "))
 	}
 	writeLua(reply, l.Get(-1))

@@ -31,11 +31,12 @@ type process struct {
 	index  *cache.Index[int, int, value]
 
 	// These are guarded by world.mu.
-	life     span // end is everything until it is killed
-	conns    []*conn
-	errors   []errorCount
-	modes    []modeSpan
-	compared *origin // the cached value in the last call of Hooks.Equal
+	life          span // end is everything until it is killed
+	conns         []*conn
+	errors        []errorCount
+	outageSamples uint64
+	modes         []modeSpan
+	compared      *origin // the cached value in the last call of Hooks.Equal
 }
 
 // errorCount is the number of Redis errors that a process had counted at a time.
@@ -213,7 +214,13 @@ func (p *process) sample() (count uint64, breakerOpen bool) {
 	for _, n := range stats.RedisErrors {
 		count += n
 	}
-	p.w.locked(func() { p.errors = append(p.errors, errorCount{p.w.now(), count}) })
+	p.w.locked(func() {
+		if stats.OpenBreakers > 0 { // calls do not try a server that refuses writes, and so meet no error
+			p.outageSamples++
+		}
+		count += p.outageSamples
+		p.errors = append(p.errors, errorCount{p.w.now(), count})
+	})
 	return count, stats.OpenBreakers > 0
 }
 

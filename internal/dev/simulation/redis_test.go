@@ -16,12 +16,13 @@ import (
 // redisServer is one Redis process. miniredis implements the data commands, and is called synchronously so that
 // it adds no goroutines. Scripts, pub/sub and INFO are implemented here. All methods require world.mu.
 type redisServer struct {
-	w       *world
-	id      int
-	skew    time.Duration // of its clock, from that of the first server
-	data    *miniredis.Miniredis
-	scripts map[string]bool // the digests that this server knows
-	conns   []*conn         // in order of arrival
+	w        *world
+	id       int
+	skew     time.Duration // of its clock, from that of the first server
+	data     *miniredis.Miniredis
+	promoted bool            // it has been a replica
+	scripts  map[string]bool // the digests that this server knows
+	conns    []*conn         // in order of arrival
 
 	script       *server.Peer // the connection of running scripts
 	scriptOutput bytes.Buffer
@@ -130,10 +131,25 @@ func (s *redisServer) execute(c *conn, reply *server.Peer, args []string) {
 	case name == "info" && reply == s.script && s.w.config.Anonymous:
 		reply.WriteError("ERR This Redis command is not allowed from script")
 	case name == "info":
-		reply.WriteBulk(fmt.Sprintf("redis_version:7.4.0\r\nrun_id:%040d\r\nrole:master\r\ncluster_enabled:0\r\n", s.id))
+		reply.WriteBulk(s.info())
+	case slices.Contains(writeCommands, name) && s.w.active(c.process, s.w.now(), refuse) != nil:
+		reply.WriteError(refusal)
 	default:
 		s.data.Server().Dispatch(reply, args)
 	}
+}
+
+const refusal = "MISCONF Redis is configured to save RDB snapshots, but it's currently unable to persist to disk"
+
+var writeCommands = []string{"set", "setrange", "unlink", "del", "pexpire", "zadd", "zremrangebyrank", "zremrangebyscore"}
+
+func (s *redisServer) info() string {
+	replicated := 0
+	if s.promoted {
+		replicated = 1
+	}
+	return fmt.Sprintf("redis_version:7.4.0\r\nrun_id:%040d\r\nrole:master\r\ncluster_enabled:0\r\n"+
+		"aof_enabled:0\r\nrdb_last_load_keys_loaded:1\r\ntotal_net_repl_input_bytes:%d\r\n", s.id, replicated)
 }
 
 func (s *redisServer) runScript(c *conn, reply *server.Peer, isSource bool, script string, args []string) {
@@ -151,7 +167,11 @@ func (s *redisServer) runScript(c *conn, reply *server.Peer, isSource bool, scri
 		s.script.Flush()
 		return server.ParseReply(s.scriptReader)
 	})
-	if err != nil {
+	switch {
+	case err == nil:
+	case strings.Contains(err.Error(), refusal):
+		reply.WriteError(refusal)
+	default:
 		reply.WriteError("ERR " + err.Error())
 		s.w.unclean("a script failed: %v", err)
 	}

@@ -214,6 +214,7 @@ const (
 	failover     action = "Redis fails over"
 	flush        action = "Redis is flushed"
 	evict        action = "Redis evicts a key"
+	refuse       action = "Redis refuses writes"
 	slowQueries  action = "database is slow"
 	failingQuery action = "database fails"
 )
@@ -283,7 +284,7 @@ func (s *step) isFault() bool {
 }
 
 func (s *step) affectsNetwork() bool  { return s.is(cut, partition, stall, mute, slow, flaky) }
-func (s *step) affectsServer() bool   { return s.is(restart, failover, flush, evict) }
+func (s *step) affectsServer() bool   { return s.is(restart, failover, flush, evict, refuse) }
 func (s *step) affectsDatabase() bool { return s.is(slowQueries, failingQuery) }
 
 func (s *step) affects(slot int) bool { return s.process == allProcesses || s.process == slot }

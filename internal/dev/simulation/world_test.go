@@ -217,6 +217,7 @@ func (w *world) replaceServer(f *step) {
 	w.mu.Lock()
 	w.servers++
 	w.server = newRedisServer(w, w.servers, f.skew, w.snapshots[f])
+	w.server.promoted = f.action == failover
 	w.observeFault(f, before)
 }
 

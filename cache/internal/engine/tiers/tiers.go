@@ -4,7 +4,6 @@
 package tiers
 
 import (
-	"context"
 	"sync/atomic"
 	"time"
 
@@ -64,14 +63,6 @@ func (t *Tiers) LimitAge(local, stored time.Duration) {
 		t.Local.LimitAge(local)
 	}
 	t.maxAge.Store(int64(stored))
-}
-
-// DiscardLoaded invalidates every entry that was loaded until now. It keeps the values that were set or added.
-// It fails only if the client closes while Redis is unreachable.
-func (t *Tiers) DiscardLoaded(ctx context.Context) (ok bool) {
-	ok = t.Store.DiscardLoaded(ctx)
-	t.Validity.Epochs.SetUnverified()
-	return ok
 }
 
 func newValidity(c *base.Cache) *validity.Scope {

@@ -23,8 +23,10 @@ type topology struct {
 	client  func(t testing.TB, d *dialGate, db int) redis.UniversalClient
 }
 
-func standalone(t testing.TB) *topology {
-	server := redistest.Start(t) // dedicated, because its connections are killed
+// standalone has a dedicated server, because its connections are killed.
+func standalone(t testing.TB) *topology { return standaloneOn(redistest.Start(t)) }
+
+func standaloneOn(server *redistest.Server) *topology {
 	return &topology{
 		nodes: func() []*redistest.Server { return []*redistest.Server{server} },
 		client: func(t testing.TB, d *dialGate, db int) redis.UniversalClient {

@@ -1,0 +1,139 @@
+package topology
+
+import (
+	"encoding/binary"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/go-nearside/nearside/cache"
+	. "github.com/go-nearside/nearside/cache/internal/suite"
+	"github.com/go-nearside/nearside/internal/dev/redistest"
+)
+
+// In these tests the server changes, and a process that starts afterwards has to find out whether another has checked the data.
+
+func (d *deployment) primaries(t *testing.T) []*redistest.Server {
+	return slices.DeleteFunc(d.nodes(), func(node *redistest.Server) bool {
+		role, _ := node.Admin().Do(t.Context(), "role").Slice()
+		return len(role) == 0 || role[0] != "master"
+	})
+}
+
+// openStamped returns a service that also has a cache without a loader, once it has checked the data.
+func (d *deployment) openStamped(t *testing.T) (s *service, plain *cache.Cache[string, string]) {
+	t.Helper()
+	s, plain = d.openWithoutLoader(t)
+	Eventually(t, "a primary", func() bool { return len(d.primaries(t)) > 0 })
+	AwaitStamps(t, s.client, d.primaries(t))
+	return s, plain
+}
+
+// rebootAfterRemovals stops the only process and Redis, which comes back with the data of its last snapshot.
+func (d *deployment) rebootAfterRemovals(t *testing.T) {
+	t.Helper()
+	s, plain := d.openStamped(t)
+	setAll(t, plain, removedKeys)
+	d.removeAfterSnapshot(t, s)
+	MustDo(t, plain.Invalidate(t.Context(), removedKeys...))
+	MustDo(t, s.client.Close())
+	d.crash()
+	d.recover()
+}
+
+func TestStamps_RestartWithoutASurvivorUndoesNoLogout(t *testing.T) {
+	onEachDeployment(t, func(t *testing.T, d *deployment) {
+		promotes := len(d.primaries(t)) < len(d.nodes())
+		d.rebootAfterRemovals(t)
+		s, plain := d.openStamped(t)
+
+		for _, key := range removedKeys {
+			mustRead(t, s.rows, key, V1, cache.TierLoader)
+		}
+		mustHave(t, s.revoked, intactKeys, len(intactKeys))
+		mustHave(t, s.undeclared, intactKeys, len(intactKeys))
+		if promotes {
+			mustHave(t, s.sessions, intactKeys, len(intactKeys))
+			return
+		}
+		mustHave(t, s.sessions, removedKeys, 0)
+		mustHave(t, plain, removedKeys, 0)
+		if n := s.log.Count("this cache is emptied"); n != 2 {
+			t.Errorf("%d emptied caches are in the log, want 2:\n%s", n, s.log)
+		}
+
+		setAll(t, s.sessions, intactKeys)
+		later, _ := d.openStamped(t)
+		mustHave(t, later.sessions, intactKeys, len(intactKeys))
+	})
+}
+
+func TestStamps_AppendOnlyFileKeepsTheSessions(t *testing.T) {
+	redistest.Slow(t)
+	t.Parallel()
+	d := newDeployment(t, standaloneOn(redistest.Start(t, "--appendonly", "yes", "--appendfsync", "always")))
+	d.rebootAfterRemovals(t)
+	s, _ := d.openStamped(t)
+	mustHave(t, s.sessions, removedKeys, 0)
+	mustHave(t, s.sessions, intactKeys, len(intactKeys))
+}
+
+// The new process finds the server first.
+func TestStamps_SurvivorKeepsEveryCache(t *testing.T) {
+	redistest.Slow(t)
+	t.Parallel()
+	d := standaloneDeployment(t)
+	gate := new(dialGate)
+	survivor := d.openOn(t, d.client(t, gate, 0))
+	AwaitStamps(t, survivor.client, d.nodes())
+	d.removeAfterSnapshot(t, survivor)
+	AwaitMarks(t, survivor.client)
+	gate.shut.Store(true)
+	d.crash()
+	d.recover()
+
+	young := d.open(t)
+	gate.shut.Store(false)
+	awaitReplay(t, survivor.client)
+	AwaitStamps(t, young.client, d.nodes())
+	d.mustBeRepaired(t)
+}
+
+// Programs that run for a moment share the wait for a survivor.
+func TestStamps_ShortProcessesRepairTheData(t *testing.T) {
+	redistest.Slow(t)
+	t.Parallel()
+	d := standaloneDeployment(t)
+	d.rebootAfterRemovals(t)
+	Eventually(t, "the logout", func() bool {
+		s := d.open(t)
+		defer s.client.Close()
+		_, err := s.sessions.Get(t.Context(), removedKeys[0])
+		return err == cache.ErrNotCached
+	})
+}
+
+func TestStamps_WithoutEvidenceNothingChanges(t *testing.T) {
+	for name, change := range map[string]func(*testing.T, *deployment){
+		"no stamps": func(t *testing.T, d *deployment) {
+			admin := d.nodes()[0].Admin()
+			MustDo(t, admin.Del(t.Context(), admin.Keys(t.Context(), "*:checked:*").Val()...).Err())
+		},
+		"a later mark of v0.7.0": func(t *testing.T, d *deployment) {
+			admin := d.nodes()[0].Admin()
+			mark := binary.BigEndian.AppendUint64([]byte("any hash"), uint64(time.Now().UnixMicro()))
+			MustDo(t, admin.Append(t.Context(), admin.Keys(t.Context(), "*:marks:{*}").Val()[0], string(mark)).Err())
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			redistest.Slow(t)
+			t.Parallel()
+			d := standaloneDeployment(t)
+			d.rebootAfterRemovals(t)
+			change(t, d)
+			s, _ := d.openStamped(t)
+			mustHave(t, s.sessions, intactKeys, len(intactKeys))
+			mustRead(t, s.rows, intactKeys[0], V0, cache.TierRedis)
+		})
+	}
+}
