@@ -42,7 +42,7 @@ const (
 	// cache is emptied.
 	GrantsAccess Access = "grants"
 	// DeniesAccess is for revoked tokens and used nonces. The cache is never emptied, and a value that it cannot read
-	// is ErrCodec instead of a miss.
+	// is ErrCodec instead of a miss. Once Redis has evicted keys, a miss is ErrUnavailable.
 	DeniesAccess Access = "denies"
 )
 

@@ -135,8 +135,11 @@ func (c *Cache[K, V]) Update(ctx context.Context, key K, write func(context.Cont
 	return c.impl.Update(ctx, key, write)
 }
 
-// Set stores a value, such as a login session or a row that warms the cache. After a database write, use
-// Invalidate or Update instead, because Set cannot tell whether its value is still current.
+// Set stores a value, such as a login session.
+//
+// Set cannot tell whether a row is still current, so in a cache with a loader its value lasts for at most
+// [Config].DegradedTTL, and a context that has ended invalidates the key. Warm such a cache with GetMany or
+// FetchMany, and use Invalidate or Update after a database write.
 //
 // An error can match several sentinels, so test for them in this order:
 //
@@ -232,7 +235,7 @@ func (c *Cache[K, V]) Close() error { return c.impl.Close() }
 // In a cache with a loader, Add offers a row that was read elsewhere, without notifying other instances.
 // It stores nothing if a load would not, if "not found" is cached, if the key is being loaded or written,
 // within Policy.ReplicaLag of an invalidation, or inside [InTx]. Like Set, it cannot tell whether the row has
-// been changed and invalidated since it was read.
+// been changed and invalidated since it was read, so that lasts for at most [Config].DegradedTTL.
 //
 // Without a loader, Add, Replace, Extend and Take return a *ConfigError under [Bypass] and [InTx], because their results
 // cannot wait for the commit. An authoritative cache applies them immediately.

@@ -61,13 +61,13 @@ var (
 
 	// ErrUnavailable means that Redis is unavailable and Policy.Fallback forbids calling the loader. From
 	// Add, Replace, Extend, Take and the Set of an authoritative cache, it means that Redis is unavailable or
-	// refuses writes, and nothing has changed.
+	// refuses writes, and nothing has changed. It also replaces a miss in a denying cache once Redis has evicted keys.
 	ErrUnavailable = base.ErrUnavailable
 
 	// ErrUnknown means that Add, Replace, Extend, Take or the Set of an authoritative cache got no reply, so
 	// its change may or may not have been applied. It is not retried, and Redis rejects a command that arrives
-	// after Config.WriteBudget. It also means that Policy.WaitReplicas or WaitAOF was not met in time, so
-	// Redis may lose a change that it has applied.
+	// after Config.WriteBudget. It also means that Policy.WaitReplicas or WaitAOF was not met in time, or that
+	// Redis evicts keys, so that it may lose a change that it has applied.
 	ErrUnknown = base.ErrUnknown
 
 	// ErrUnpublished means that Redis applied a change but did not publish the invalidation, usually

@@ -80,7 +80,7 @@ func ExampleCache_SetMany() {
 	defer done()
 	ctx := context.Background()
 
-	// Warm the cache with freshly read rows.
+	// The cache has a loader, so these rows last for five seconds.
 	err := users.SetMany(ctx, map[int64]User{7: {7, "Alan"}, 8: {8, "Barbara"}})
 	u, _ := users.Get(ctx, 8) // without a load
 	fmt.Println(err, u.Name)

@@ -72,7 +72,7 @@ func ExamplePolicy() {
 	// Output: Grace <nil>
 }
 
-// Set warms a cache with a freshly read row. After a write, use Update.
+// In a cache with a loader, the value lasts for five seconds. After a write, use Update.
 func ExampleCache_Set() {
 	users, done := exampleUsers()
 	defer done()

@@ -55,7 +55,7 @@ type Hooks[K comparable, V any] struct {
 	// Version returns a row version that increases with every write. A value never replaces one with a
 	// higher version in either tier. The protection ends when the newer entry is invalidated or expires,
 	// so also set Policy.ReplicaLag if the loader reads a replica. "Not found" has no version and replaces
-	// any entry. With Policy.LocalOnly and Redis, Set and Update replace any version. Default: none.
+	// any entry. A cache with Policy.LocalOnly accepts it only under OpenLocal. Default: none.
 	Version func(V) uint64
 
 	// Clone makes the copy of a value that each caller gets. Set it to [Share] if callers never modify values. Default: a deep

@@ -9,7 +9,7 @@ import (
 // Cache is the internal side of a cache.Cache.
 type Cache interface {
 	// NoteSource records that the values come from a database, even if the cache has no loader.
-	// The cache is then invalidated when Redis has lost more changes than can be replayed.
+	// The cache is then invalidated whenever Redis may have lost changes that cannot be replayed.
 	NoteSource()
 	// Normalizes reports whether the cache has Hooks.Normalize.
 	Normalizes() bool

@@ -1,12 +1,12 @@
 -- Stamps caches with the server that their data is on, unless they were last checked on another one; see stamps.go.
 -- Returns  {1 if the server has restarted from a snapshot, or 0; for each stamp STAMPED, AWAITED or UNCHECKED}, or {} on another
 --          server than the caller has examined
-local marksKey = KEYS[1] -- the others are the stamps
+local marksKey = KEYS[1]
+local stampKeys = {unpack(KEYS, 2)}
 local examined = ARGV[1] -- the run ID of that server
 local time = ARGV[2] -- on the clock of the caller's marks
 local grace = tonumber(ARGV[3]) -- the microseconds for which a survivor is awaited
-local function ttlMillis(i) return ARGV[2 * i] end -- of the stamp in KEYS[i]
-local function vouches(i) return ARGV[2 * i + 1] == '1' end
+local perStamp = {unpack(ARGV, 4)} -- its TTL in milliseconds, and '1' if the caller vouches for its cache
 
 if runID() ~= examined then return {} end
 allowWritesWhenFull(marksKey .. ':none') -- while writes are refused, no survivor could vouch either
@@ -23,24 +23,24 @@ end
 
 local t, unstamped = now(), nil
 
-local function check(i)
-  local stored = redis.pcall('GET', KEYS[i])
+local function check(key, ttlMillis, vouches)
+  local stored = redis.pcall('GET', key)
   local server, stampedAt, foundOn, foundAt = string.match(type(stored) == 'string' and stored or '', '^(%w+) (%d+) ?(%w*) ?(%d*)$')
-  local onAnother = server and server ~= examined and not vouches(i)
+  local onAnother = server and server ~= examined and not vouches
   if onAnother then unstamped = unstamped or latestUnstampedMark() end
   if not onAnother or unstamped > tonumber(stampedAt) then
-    redis.call('SET', KEYS[i], examined .. ' ' .. time, 'PX', ttlMillis(i))
+    redis.call('SET', key, examined .. ' ' .. time, 'PX', digits(ttlMillis))
     return STAMPED
   end
 
   foundAt = foundOn == examined and tonumber(foundAt)
   if foundAt and foundAt <= t then return t - foundAt >= grace and UNCHECKED or AWAITED end
-  redis.call('SET', KEYS[i], server .. ' ' .. stampedAt .. ' ' .. examined .. ' ' .. digits(t), 'KEEPTTL')
+  redis.call('SET', key, server .. ' ' .. stampedAt .. ' ' .. examined .. ' ' .. digits(t), 'KEEPTTL')
   return AWAITED
 end
 
 local reply = {0}
-for i = 2, #KEYS do reply[i] = check(i) end
+for i, key in ipairs(stampKeys) do reply[1 + i] = check(key, tonumber(perStamp[2 * i - 1]), perStamp[2 * i] == '1') end
 if unstamped then
   local info = redis.call('INFO', 'default')
   local neverReplicated = string.find(info, 'total_net_repl_input_bytes:0', 1, true)

@@ -33,10 +33,12 @@ func TestCutoff_LaterKeepsTheTimesOfOneReplayTogether(t *testing.T) {
 func TestCutoff_DatedUsesTheClockOfTheNode(t *testing.T) {
 	const now, server = 8000, 100
 	for cutoff, want := range map[Cutoff]servertime.Server{
-		{Extent: UpToTime(5), Called: 3000}:    95, // a retry takes the later time
-		{Extent: UpToTime(99), Called: 3000}:   99,
-		{Extent: UpToTime(5), Replayed: 3000}:  5, // a replay takes the earlier one
-		{Extent: UpToTime(99), Replayed: 3000}: 95,
+		{Extent: UpToTime(5), Called: 3000}:        95, // a retry takes the later time
+		{Extent: UpToTime(99), Called: 3000}:       99,
+		{Called: 3000, earliest: 90, latest: 300}:  95,  // the estimate at the call was wide
+		{Called: 3000, earliest: 200, latest: 300}: 300, // the clock is now behind it
+		{Extent: UpToTime(5), Replayed: 3000}:      5,   // a replay takes the earlier one
+		{Extent: UpToTime(99), Replayed: 3000}:     95,
 	} {
 		dated := cutoff.dated(now, server)
 		equal(t, "the time", dated.Extent.Time(), want)

@@ -32,9 +32,11 @@ func Open(t *testing.T, rdb redis.UniversalClient, config cache.Config) *cache.C
 	return client
 }
 
-// Patient is for tests on a real, healthy Redis. On a busy machine, the default timeouts would inject faults.
+// Patient is for tests on a real, healthy Redis. On a busy machine, the default timeouts would inject faults, and
+// the value of a Set could expire.
 func Patient(config cache.Config) cache.Config {
 	config.ReadBudget, config.WriteBudget = Patience, Patience
+	config.DegradedTTL = cmp.Or(config.DegradedTTL, time.Minute)
 	return config
 }
 

@@ -57,6 +57,9 @@ func (w *World) Instance(t testing.TB, change ...func(*Setup)) *Instance {
 		Policy: cache.Policy{TTL: 10 * time.Minute},
 		Loader: w.Load,
 	}
+	if w.Fake == nil {
+		s.Config = Patient(s.Config)
+	}
 	for _, c := range change {
 		c(&s)
 	}

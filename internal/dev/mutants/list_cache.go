@@ -106,7 +106,7 @@ var cacheMutants = []mutant{
 	},
 	{
 		name:  "a canceled read keeps its lease",
-		edits: []edit{{"cache/internal/engine/tiers/item.go", "case t.State == store.StateGranted:", "case false:"}},
+		edits: []edit{{"cache/internal/engine/tiers/item.go", "case t.State == store.StateGranted,", "case false,"}},
 		test:  "TestMergedRead_AbandonedLeaseIsReleased$",
 	},
 	{

@@ -149,19 +149,54 @@ var consistencyMutants = []mutant{
 		test:  "TestRollback_NewProcessLeavesTheRepairToAnOlderOne$",
 	},
 	{
-		name:  "repair: a cache without a loader is invalidated",
+		name:  "repair: a cache without a loader is invalidated on suspicion",
 		edits: []edit{{"cache/internal/rollback/give_up.go", "hasSource := !kind.OnlyCopies ||", "hasSource := true ||"}},
-		test:  "TestRollback_BeyondTheReplayKeepsValuesThatWereSetAndDiscardsFetchedOnes$",
+		test:  "TestRollback_SuspectedLossBeyondTheReplayInvalidatesOnlyCachesThatCanReload$",
+	},
+	{
+		name:  "stamps: a survivor does not vouch",
+		edits: []edit{{"cache/internal/rollback/stamps.go", "vouches = \"1\"", "vouches = \"\""}},
+		test:  "TestStamps_SurvivorKeepsEveryCache$",
+	},
+	{
+		name:  "stamps: a promotion counts as a snapshot",
+		edits: []edit{{"cache/internal/rollback/stamps.lua", "neverReplicated and loadedSnapshot", "true"}},
+		test:  "TestStamps_RestartWithoutASurvivorUndoesNoLogout$",
+	},
+	{
+		name:  "stamps: the marks of v0.7.0 are ignored",
+		edits: []edit{{"cache/internal/rollback/stamps.lua", "unstamped > tonumber(stampedAt)", "false"}},
+		test:  "TestStamps_WithoutEvidenceNothingChanges$",
+	},
+	{
+		name:  "refusal: Redis is still read",
+		edits: []edit{{"cache/internal/engine/tiers/item.go", "store.StateGranted, t.Unwritable:", "store.StateGranted:"}},
+		test:  "TestRefusedWrites_AreAnOutage$",
+	},
+	{
+		name:  "refusal: the copies of a dead node stay",
+		edits: []edit{{"cache/internal/store/redis_writable.go", "return unwritable > 0 || refusing > 0", "return refusing > 0"}},
+		test:  "TestDeadNode_EndsTheLocalCopiesOfItsKeys$",
+	},
+	{
+		name:  "unleased: an outer entry outlives the value",
+		edits: []edit{{"cache/internal/engine/tiers/copies.go", "brief && found.Written()", "brief && false"}},
+		test:  "TestUnleasedWrite_LastsForDegradedTTL$",
+	},
+	{
+		name:  "retry: the cutoff is the end of the estimate",
+		edits: []edit{{"cache/internal/store/cutoff.go", "called.Time() < c.earliest", "called.Time() < c.latest"}},
+		test:  "TestRetry_SparesALaterValueAfterASlowSampleOfTheClock$",
+	},
+	{
+		name:  "lapse: the lease script returns an old entry",
+		edits: []edit{{"cache/internal/store/lua/lease.lua", "if maxAge > 0 then", "if false then"}},
+		test:  "TestLapse_EntriesAreReloadedUntilTheFeedHasCaughtUp$", in: "./invalidation/feed",
 	},
 	{
 		name:  "repair: a stored discard spares the values of a cache with a loader",
 		edits: []edit{{"cache/internal/store/redis_discard.go", "d.onlyCopies && ", ""}},
 		test:  "TestGolden_DiscardCoversEveryValueOfACacheWithALoader$", in: "./internal/dev/releases",
-	},
-	{
-		name:  "repair: fetched entries are kept",
-		edits: []edit{{"cache/internal/rollback/give_up.go", "c.discardLoaded(ctx, loss)", "true"}},
-		test:  "TestRollback_BeyondTheReplayKeepsValuesThatWereSetAndDiscardsFetchedOnes$",
 	},
 	{
 		name:  "repair: an added value counts as loaded",
@@ -177,11 +212,6 @@ var consistencyMutants = []mutant{
 		name:  "repair: a discard is not read",
 		edits: []edit{{"cache/internal/store/redis_discard.go", "\t\td.raise(before)", "_ = before"}},
 		test:  "TestRollback_DiscardReachesEachFirstCallOfALaterProcess$",
-	},
-	{
-		name:  "repair: a discard is not announced",
-		edits: []edit{{"cache/internal/store/redis_discard.go", "m = d.redis.Bus.PrepareWake(DiscardName(d.name), before)", ""}},
-		test:  "TestRollback_DiscardReachesAProcessThatStartedJustAfterTheLoss$",
 	},
 	{
 		name:  "repair: Close hides a shared replay",
@@ -232,16 +262,6 @@ var consistencyMutants = []mutant{
 		name:  "repair: one cache at a time",
 		edits: []edit{{"cache/internal/rollback/give_up.go", "concurrentRepairs = 8", "concurrentRepairs = 1"}},
 		test:  "TestRollback_CloseRepairsManyCachesConcurrently$",
-	},
-	{
-		name:  "repair: Close hides a discard that it has cut short",
-		edits: []edit{{"cache/internal/rollback/give_up.go", "c.repairer.failed.Add(1)", ""}},
-		test:  "TestRollback_CloseReportsADiscardThatItCannotRecord$",
-	},
-	{
-		name:  "repair: a denied discard is dropped",
-		edits: []edit{{"cache/internal/store/redis_upkeep.go", "case taken[i].kind != UpkeepPersist:", "case false:"}},
-		test:  "TestRollback_DeniedDiscardIsLoggedAndRetried$",
 	},
 	{
 		name:  "breaker: slow reads stop invalidations",

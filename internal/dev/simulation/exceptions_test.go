@@ -573,7 +573,7 @@ var loadExceptions = []exception{
 	{"context keys not known yet", func(s *suspect) bool { // no load of its process had shown which ones the entry depends on
 		isFirst := func(o *origin) bool {
 			return o != nil && o.call != nil && !slices.ContainsFunc(s.origins, func(first *origin) bool {
-				cached := first.loaded && (first.call == nil || !first.call.bypasses())
+				cached := first.loaded && !first.failed && (first.call == nil || !first.call.bypasses())
 				return cached && first.process == o.process && first.cache == o.cache && first.end < o.call.start
 			})
 		}

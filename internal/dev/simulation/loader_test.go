@@ -168,7 +168,7 @@ func (p *process) readOwner(ctx context.Context, o *origin, cause *call) error {
 // lastMiss returns the latest load that found no row for a key, of those whose results a process can read.
 func (w *world) lastMiss(p *process, name cacheName, key int) *origin {
 	for _, o := range slices.Backward(w.origins) {
-		readable := o.process == p || name != w.config.LocalOnly
+		readable := o.process == p || name != w.config.LocalOnly || w.config.Lossy // which keeps only values local
 		if o.cache == name && o.key == key && o.absent && readable {
 			return o
 		}

@@ -215,7 +215,10 @@ func (p *process) sample() (count uint64, breakerOpen bool) {
 		count += n
 	}
 	p.w.locked(func() {
-		if stats.OpenBreakers > 0 { // calls do not try a server that refuses writes, and so meet no error
+		refused := slices.ContainsFunc(p.w.faults, func(f *step) bool {
+			return f.action == refuse && f.at < p.w.now() && p.w.now() < f.end()+recovery
+		})
+		if refused && stats.OpenBreakers > 0 { // calls do not try such a server, and so meet no error
 			p.outageSamples++
 		}
 		count += p.outageSamples

@@ -179,10 +179,14 @@ func TestRule7_UnconfirmedDeleteBypassesRedisForItsKey(t *testing.T) {
 				if n := a.Stats().UnconfirmedKeys; n != 0 {
 					t.Errorf("%d keys are bypassed after a confirmation", n)
 				}
-				a.MustGet(t, "k", V3)
-				AwaitIdle(t, a.Client)
+				Eventually(t, "a local copy", func() bool { // the value of Set lasts for only DegradedTTL
+					r, err := a.GetResult(t.Context(), "k")
+					if r.Value != V3 || err != nil {
+						t.Fatalf("%+v, %v", r, err)
+					}
+					return r.Tier == cache.TierLocal
+				})
 				w.Holds(t, a, "k", V3)
-				a.MustGetFrom(t, "k", V3, cache.TierLocal)
 				w.Lacks(t, a, "k", V1)
 			})
 		}
@@ -212,7 +216,7 @@ func TestRule7_UnconfirmedDeleteBypassesRedisForItsKey(t *testing.T) {
 		w := NewWorld(t)
 		a := w.Instance(t, Valved, ShortDegradedTTL, Once)
 		w.Put("k", V1)
-		MustDo(t, a.Set(t.Context(), "k", V1))
+		WriteThrough(t, a.Cache, "k", V1)
 		w.Put("k", V2)
 		request := a.Unconfirmed(t, "k")
 		w.Holds(t, a, "k", V1)
@@ -261,7 +265,7 @@ func TestRule7_UnconfirmedDeleteBypassesRedisForItsKey(t *testing.T) {
 	t.Run("a confirmation clears no newer pending delete", func(t *testing.T) {
 		w := NewWorld(t)
 		a := w.Instance(t, Valved, ShortDegradedTTL, Once)
-		MustDo(t, a.Set(t.Context(), "k", V1))
+		WriteThrough(t, a.Cache, "k", V1)
 		requests := []*CommandGate{a.Unconfirmed(t, "k"), a.Unconfirmed(t, "k")}
 		w.Put("k", V2)
 		requests[0].Open()

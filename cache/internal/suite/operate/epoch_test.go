@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -166,6 +167,7 @@ func TestEpoch_CopiesLoseTheTTLOfAnEarlierRelease(t *testing.T) {
 	for _, node := range cluster.Nodes() {
 		keys = append(keys, node.Admin().Keys(ctx, namespace+"*tenant*").Val()...)
 	}
+	keys = slices.DeleteFunc(keys, func(key string) bool { return strings.Contains(key, ":checked:") })
 	if len(keys) != 17 {
 		t.Fatalf("the keys are %q, want the epoch and 16 copies", keys)
 	}

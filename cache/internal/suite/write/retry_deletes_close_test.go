@@ -20,7 +20,7 @@ func TestRetry_DoesNotSettleANewerDelete(t *testing.T) {
 		w := NewWorld(t)
 		a := w.Instance(t, valved, ShortDegradedTTL)
 		w.WarmUp(t, a)
-		MustDo(t, a.Set(t.Context(), "k", V1))
+		WriteThrough(t, a.Cache, "k", V1)
 		w.Put("k", V2)
 		first := a.Unconfirmed(t, "k")
 		retry := a.Valve.Before(t, a.DeleteOf(t, "k"))
