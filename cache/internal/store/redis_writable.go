@@ -25,13 +25,24 @@ type writability struct {
 	failures map[string]failedWrites // guarded by mu; by the key of the marks
 }
 
+// failedWrites describes the failures since the last write that a primary has accepted.
 type failedWrites struct {
-	count   int
-	refusal error // nil unless the primary answered reads at the last failure
+	count    int
+	refusals int   // those at which it answered reads; the end of any outage can look like one
+	refusal  error // the latest
+}
+
+func (f failedWrites) plus(refusal error) failedWrites {
+	f.count++
+	if refusal != nil {
+		f.refusals++
+		f.refusal = refusal
+	}
+	return f
 }
 
 func (f failedWrites) isUnwritable() bool { return f.count >= maxFailedWrites }
-func (f failedWrites) isRefusing() bool   { return f.isUnwritable() && f.refusal != nil }
+func (f failedWrites) isRefusing() bool   { return f.refusals >= maxFailedWrites }
 
 // record reports whether the primary has become unwritable, or has begun to refuse writes.
 func (w *writability) record(marksKey string, accepted bool, refusal error) (worse bool) {
@@ -41,7 +52,7 @@ func (w *writability) record(marksKey string, accepted bool, refusal error) (wor
 		w.failures = map[string]failedWrites{}
 	}
 	before := w.failures[marksKey]
-	now := failedWrites{count: before.count + 1, refusal: refusal}
+	now := before.plus(refusal)
 	if accepted {
 		now = failedWrites{}
 		delete(w.failures, marksKey)
