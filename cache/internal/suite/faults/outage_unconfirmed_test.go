@@ -88,7 +88,7 @@ func TestRule6_OnlyANilReplyIsAMiss(t *testing.T) {
 	t.Run("a row that exists is never reported missing", func(t *testing.T) {
 		w := NewWorld(t)
 		proxy := redistest.NewProxy(t, w.Server.Addr())
-		a := w.Instance(t, Through(proxy))
+		a := w.Instance(t, Through(proxy), ShortDegradedTTL)
 		w.Put("k", V1)
 		proxy.Refuse(true)
 		proxy.Cut()
