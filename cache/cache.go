@@ -162,6 +162,7 @@ func (c *Cache[K, V]) Set(ctx context.Context, key K, value V) error {
 
 // SetUntil is Set for a value that expires at a deadline. Jitter and the hooks for lifetimes do not
 // apply, and the value is never served stale after the deadline. One that has passed removes the key.
+// In a cache with a loader, the limit of Set applies too.
 //
 // A deadline that is zero or beyond Policy.TTL is a *ConfigError, and nothing changes.
 func (c *Cache[K, V]) SetUntil(ctx context.Context, key K, value V, deadline time.Time) error {

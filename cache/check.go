@@ -136,7 +136,11 @@ func (c *checker) checkEntry(ctx context.Context) []Finding {
 	}
 	what := "Redis is unavailable"
 	do := cmp.Or(transport.Remedy(err, "cache"), "check that Redis is running and reachable, and that any proxy accepts HELLO")
-	if errors.Is(err, ErrNotKept) || transport.Classify(err) == transport.OOM {
+	switch refusal := c.redis.Refusal(); {
+	case refusal != nil:
+		what = "Redis refuses writes"
+		do = refusalRemedy(refusal)
+	case errors.Is(err, ErrNotKept), transport.Classify(err) == transport.OOM:
 		what = "Redis is full or is not storing values"
 		do = fmt.Sprintf("if it is full, %s. Otherwise check that WriteBudget covers several round trips, and %s", memoryRemedy(c.caches()), transport.Denied.Remedy("cache"))
 	}
@@ -229,7 +233,13 @@ func (c *checker) checkRetention(ctx context.Context) (found []Finding, err erro
 		return nil, err
 	}
 
-	if policy := transport.EvictionPolicy(infos); policy != "" {
+	switch policy := transport.EvictionPolicy(infos); {
+	case slices.ContainsFunc(infos, transport.HasEvicted):
+		found = append(found, Finding{
+			SeverityError, fmt.Sprintf("Redis has evicted keys under the maxmemory-policy %s, but the caches %q are authoritative", policy, authoritative),
+			"their values disappear, and the caches that do not grant access return errors", "open them on a Redis with noeviction",
+		})
+	case policy != "":
 		found = append(found, Finding{
 			SeverityWarning, fmt.Sprintf("the Redis maxmemory-policy is %s, but the caches %q are authoritative", policy, authoritative),
 			"once it evicts keys, values disappear, and the caches that do not grant access return errors", "open them on a Redis with noeviction",

@@ -1,6 +1,7 @@
 package cache
 
 import (
+	"cmp"
 	"log/slog"
 	"sync"
 	"sync/atomic"
@@ -38,7 +39,8 @@ func (h *redisHealth) logOutages(caches []*core, refusal error) {
 	switch {
 	case refusal != nil:
 		if h.down.Fail() {
-			h.log.Warn("nearside: reads do not use Redis because it refuses writes, and so invalidations; Policy.Fallback applies", "error", refusal)
+			h.log.Warn("nearside: reads do not use Redis because it refuses writes and cannot take invalidations; Policy.Fallback applies: "+
+				refusalRemedy(refusal), "error", refusal)
 		}
 	case h.read.OpenBreakers() > 0:
 		if h.down.Fail() {
@@ -63,6 +65,11 @@ func (h *redisHealth) logOutages(caches []*core, refusal error) {
 	}
 	h.outOfMemory = outOfMemory
 	h.fills = fills
+}
+
+// refusalRemedy returns the advice for a server that answers reads but refuses writes.
+func refusalRemedy(refusal error) string {
+	return cmp.Or(transport.Remedy(refusal, "cache"), "restore the replicas that min-replicas-to-write requires, or end a CLIENT PAUSE")
 }
 
 // countError counts a Redis error by its class, and warns about one that needs an operator. The cancellation of a

@@ -15,7 +15,7 @@
 //
 //   - [Lease.Context] is canceled before the lock expires, even if Redis is unreachable or the machine
 //     was suspended. If Redis loses the lock, it is canceled at the next renewal. A server that
-//     restarts without its locks grants none for 10 seconds, so that they get no second holder.
+//     restarts without its locks grants none for 10 seconds, except to a Locker that is created afterwards.
 //   - [Lease.Fence] increases with each lease of a name. A resource that rejects lower fences is safe
 //     from late writes.
 //   - ErrBusy means that the lock has another holder. ErrUnknown means that Redis did not reply.

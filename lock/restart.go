@@ -18,7 +18,8 @@ import (
 // the default TTL to complete a renewal.
 func (o *Options) restartDelay() time.Duration { return min(o.TTL, max(0, o.RenewEvery)+defaultTTL) }
 
-var errRestarted = fmt.Errorf("%w: it has restarted without its locks, and grants none until their holders must have noticed", ErrUnavailable)
+var errRestarted = fmt.Errorf("%w: it has just started, and grants no lock until the holders of any that it has lost must have noticed, "+
+	"which takes about ten seconds; retry then, or set appendonly yes", ErrUnavailable)
 
 // firstServers describes the servers that were running when a locker was created.
 type firstServers struct {

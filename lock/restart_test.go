@@ -58,7 +58,7 @@ func TestRestart_TryAcquireNamesTheCause(t *testing.T) {
 		if lease != nil {
 			t.Fatal("the lock was granted")
 		}
-		return errors.Is(err, lock.ErrUnavailable) && strings.Contains(err.Error(), "restarted without its locks")
+		return errors.Is(err, lock.ErrUnavailable) && strings.Contains(err.Error(), "has just started")
 	})
 }
 
@@ -66,7 +66,7 @@ func TestRestart_ServerWithTheLocksDelaysNothing(t *testing.T) {
 	mustNotWait := func(t *testing.T, l *lock.Locker) {
 		redistest.Eventually(t, "a lock", func() bool {
 			lease, err := l.TryAcquire(t.Context(), "other")
-			if err != nil && strings.Contains(err.Error(), "restarted") {
+			if err != nil && strings.Contains(err.Error(), "has just started") {
 				t.Fatal(err)
 			}
 			return err == nil && lease.Release(t.Context()) == nil

@@ -30,12 +30,13 @@ func (e *Evictions) Check(ctx context.Context, c Calls) error {
 
 	// A restart or a promotion resets the counter, but does not bring the keys back.
 	continues := e.evicted.Load() && EvictionPolicy(infos) != ""
-	e.evicted.Store(continues || slices.ContainsFunc(infos, hasEvicted))
+	e.evicted.Store(continues || slices.ContainsFunc(infos, HasEvicted))
 	e.known.Store(true)
 	return e.result()
 }
 
-func hasEvicted(info string) bool {
+// HasEvicted reports whether the reply to INFO shows evictions, and a policy under which they continue.
+func HasEvicted(info string) bool {
 	return isPositive(info, "evicted_keys") && EvictionPolicy([]string{info}) != ""
 }
 

@@ -12,7 +12,8 @@
 //
 // Every committed change is invalidated at least once. A source advances only after Redis confirms the
 // invalidations, so the feed resumes without loss after a failure of the process, Redis or the database.
-// Until it catches up, changed rows stay stale; see [Stats].Lag and [Stats].CaughtUp.
+// Until it catches up, changed rows stay stale. After 15 seconds of that, the caches reload their entries
+// every few seconds, which loads the database. See [Stats].Lag and [Stats].CaughtUp.
 //
 // The feed invalidates whole caches when it cannot invalidate individual keys:
 //

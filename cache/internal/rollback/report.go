@@ -84,15 +84,17 @@ func (c *Cache) describe(loss *Loss) Report {
 	}
 
 	what := "is authoritative, and a Redis primary has lost the changes that were made " + interval
+	remedy := lossRemedy
 	if loss.Evidence == Emptied {
 		what = "is authoritative, and a Redis primary has lost or evicted the keys that were stored " + interval
+		remedy = "set maxmemory-policy noeviction and appendonly yes"
 	}
 	why := "values that were stored then may be missing"
 	switch {
 	case c.engine.Kind.Denies:
-		why += ", so what they denied is allowed"
+		why += ", so what they denied may be allowed"
 	case loss.Evidence == WentBack:
 		why += ", and removed ones may have come back"
 	}
-	return Report{fmt.Sprintf("cache %q %s", c.engine.Name, what), why, "store them again if they matter; " + lossRemedy}
+	return Report{fmt.Sprintf("cache %q %s", c.engine.Name, what), why, "store them again if they matter; " + remedy}
 }

@@ -176,7 +176,7 @@ func (c *Cache) settle(ctx context.Context, fromSnapshot bool) (settled bool) {
 	case c.canReload():
 		c.engine.Log.Warn(problem + "this cache is invalidated")
 	case fromSnapshot:
-		c.engine.Log.Error(problem + "this cache is emptied, because the snapshot may have removed values; set appendonly yes")
+		c.engine.Log.Error(problem + "this cache is emptied, because the snapshot may contain values that were removed; set appendonly yes")
 	default:
 		return true
 	}

@@ -1,6 +1,7 @@
 package simulation
 
 import (
+	"maps"
 	"slices"
 	"time"
 
@@ -73,6 +74,9 @@ func (k *checker) checkRepeatedLoads() {
 		if first := last[id]; first != nil && k.suffices(first, o) && !k.excuse(loadExceptions, &suspect{checker: k, origin: o, earlier: first}) {
 			k.fail("Economical: repeated load", span{first.call.start, o.start}, "%s at %s: loaded %s %d, although %s had loaded it at %s",
 				o.process.name, seconds(o.start), o.cache, o.key, first.process.name, seconds(first.start))
+		}
+		if o.absent && k.config.Lossy { // its result takes the place of the placeholder that the other processes need
+			maps.DeleteFunc(last, func(other entry, _ *origin) bool { return other.cache == o.cache && other.key == o.key })
 		}
 		last[id] = o
 	}

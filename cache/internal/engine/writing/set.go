@@ -71,11 +71,16 @@ func (wr *Writer) attemptSet(ctx context.Context, ops []setOp, mayRepeat bool) (
 
 // failUnsent fails ops that have not begun. With a loader, the source has probably changed, so their keys are invalidated.
 func (wr *Writer) failUnsent(ctx context.Context, ops []setOp, err error) {
-	for _, op := range ops {
-		*op.result = err
-	}
 	if !wr.Kind.OnlyCopies && !wr.Ended() {
 		wr.removeUnwritten(ctx, ops)
+	}
+	for _, op := range ops {
+		switch {
+		case *op.result == nil:
+			*op.result = err
+		case !errors.Is(*op.result, err):
+			*op.result = errors.Join(err, *op.result)
+		}
 	}
 }
 

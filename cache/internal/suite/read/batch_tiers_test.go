@@ -176,7 +176,11 @@ func TestBatch_EveryEntryHasATTL_Long(t *testing.T) {
 		if err := errors.Join(rows.Invalidate(ctx, all...), write()); err != nil {
 			t.Fatal(err)
 		}
-		if n := check(name, keys, time.Hour); n != len(keys) {
+		life := time.Hour
+		if name == "SetMany" {
+			life = rows.Client().Config().DegradedTTL
+		}
+		if n := check(name, keys, life); n != len(keys) {
 			t.Errorf("%s: Redis has %d of %d rows", name, n, len(keys))
 		}
 		if n := check(name, absent, time.Minute); name == "GetMany" && n != len(absent) {

@@ -47,6 +47,9 @@ func TestRefusedWrites_AreAnOutage(t *testing.T) {
 			if got, err := reader.Get(cache.Consistent(t.Context()), "k"); got != V2 || err != nil {
 				t.Errorf("a consistent read returned %q, %v", got, err)
 			}
+			if found := findings(t.Context(), reader.Client, "Redis refuses writes"); len(found) != 1 {
+				t.Errorf("Check returned %v", reader.Client.Check(t.Context()))
+			}
 			_, err := strict.Get(t.Context(), "k")
 			MustBe(t, err, cache.ErrUnavailable)
 			if name != "ACL with read keys" { // which allows no script, so that the server's time is unknown

@@ -39,6 +39,9 @@ func TestEviction_MakesAuthoritativeCachesRefuse(t *testing.T) {
 		_, err := revoked.Get(ctx, "token")
 		return errors.Is(err, cache.ErrUnavailable) && errors.Is(carts.Set(ctx, "cart", V1), cache.ErrUnknown)
 	})
+	if found := fmt.Sprint(revoked.Client().Check(ctx)); !strings.Contains(found, "has evicted keys") {
+		t.Errorf("Check returned %s", found)
+	}
 	_, err = revoked.GetMany(ctx, []string{"token", "valid"})
 	MustBe(t, err, cache.ErrUnavailable)
 	_, err = revoked.Take(ctx, "token")
