@@ -18,7 +18,9 @@ func (c *core) WrappedEngine() *engine.Engine { return c.Engine }
 
 func (c *core) Hide() {
 	c.hidden.Store(true)
-	c.client.changeSuspensions(func() {})
+	c.client.mu.Lock()
+	defer c.client.mu.Unlock()
+	c.client.applySuspensionsLocked(c)
 }
 
 func (c *clientState) WatchReloads() { c.rt.WatchesReloads.Store(true) }
@@ -27,7 +29,8 @@ func (c *clientState) WatchReloads() { c.rt.WatchesReloads.Store(true) }
 type suspension struct {
 	caches []*core
 	tagged bool // also all caches with tags
-	off    bool // they serve nothing; otherwise they serve entries up to the age of Config.DegradedTTL
+	// lapsed is the name of their feed if they serve entries up to the age of Config.DegradedTTL. Otherwise they serve nothing.
+	lapsed string
 }
 
 func (s *suspension) covers(cache *core) bool {
@@ -35,33 +38,41 @@ func (s *suspension) covers(cache *core) bool {
 	return coveredByTags || slices.Contains(s.caches, cache)
 }
 
-func (c *clientState) Suspend(caches []cachehook.Cache, tagged bool) (resume func()) {
-	return c.suspend(caches, &suspension{tagged: tagged, off: true})
-}
-
-func (c *clientState) LimitAges(caches []cachehook.Cache, tagged bool) (resume func()) {
-	return c.suspend(caches, &suspension{tagged: tagged})
-}
-
-func (c *clientState) suspend(caches []cachehook.Cache, s *suspension) (resume func()) {
+func newSuspension(lapsed string, caches []cachehook.Cache, tagged bool) *suspension {
+	s := &suspension{lapsed: lapsed, tagged: tagged}
 	for _, cache := range caches {
 		s.caches = append(s.caches, cache.(*core))
 	}
-	c.changeSuspensions(func() { c.suspensions = append(c.suspensions, s) })
-	return func() {
-		c.changeSuspensions(func() {
-			c.suspensions = slices.DeleteFunc(c.suspensions, func(other *suspension) bool { return other == s })
-		})
-	}
+	return s
 }
 
-func (c *clientState) changeSuspensions(change func()) {
+func (c *clientState) Suspend(caches []cachehook.Cache, tagged bool) (resume func()) {
+	s := newSuspension("", caches, tagged)
+	c.replaceSuspensions(func(*suspension) bool { return false }, s)
+	return func() { c.replaceSuspensions(func(other *suspension) bool { return other == s }) }
+}
+
+func (c *clientState) LimitAges(feed string, caches []cachehook.Cache, tagged bool) (began bool) {
+	return !c.replaceSuspensions(func(s *suspension) bool { return s.lapsed == feed }, newSuspension(feed, caches, tagged))
+}
+
+func (c *clientState) UnlimitAges(feed string) (ended bool) {
+	return c.replaceSuspensions(func(s *suspension) bool { return s.lapsed == feed })
+}
+
+// replaceSuspensions reports whether any was outdated.
+func (c *clientState) replaceSuspensions(outdated func(*suspension) bool, added ...*suspension) (removed bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	change()
+	removed = slices.ContainsFunc(c.suspensions, outdated)
+	if !removed && added == nil {
+		return false
+	}
+	c.suspensions = append(slices.DeleteFunc(c.suspensions, outdated), added...)
 	for _, cache := range c.caches {
 		c.applySuspensionsLocked(cache)
 	}
+	return removed
 }
 
 func (c *clientState) applySuspensionsLocked(cache *core) {
@@ -70,7 +81,7 @@ func (c *clientState) applySuspensionsLocked(cache *core) {
 	limitable := !cache.Kind.Authoritative && !cache.hidden.Load() // a wrapped function watches its feed itself
 	for _, s := range c.suspensions {
 		switch {
-		case s.off:
+		case s.lapsed == "":
 			off = off || s.covers(cache)
 		case limitable && s.covers(cache):
 			localAge = c.config.DegradedTTL

@@ -16,10 +16,12 @@ import (
 
 // restartDelay returns the time after which the holder of a lost lock has stopped: its lease has expired, or it has had as long as
 // the default TTL to complete a renewal.
-func (o *Options) restartDelay() time.Duration { return min(o.TTL, max(0, o.RenewEvery)+defaultTTL) }
+func (o *Options) restartDelay() time.Duration {
+	return min(o.TTL, min(max(0, o.RenewEvery), maxRenewEvery)+defaultTTL)
+}
 
 var errRestarted = fmt.Errorf("%w: it has just started, and grants no lock until the holders of any that it has lost must have noticed, "+
-	"which takes about ten seconds; retry then, or set appendonly yes", ErrUnavailable)
+	"which takes about ten seconds; retry then; a server that loads an append-only file does not wait", ErrUnavailable)
 
 // firstServers describes the servers that were running when a locker was created.
 type firstServers struct {

@@ -38,6 +38,10 @@ func TestRestart_LockGetsNoSecondHolder(t *testing.T) {
 			server.Kill(t)
 			restart(server, t)
 			mustRelease(t, mustAcquire(t, newLocker(t, server.Client(t), options), "of a new locker"))
+			flight, _ := lock.NewFlight[string](other)
+			if _, err := flight.Do(t.Context(), "neither waits", func(context.Context) (string, error) { return "", nil }); err != nil {
+				t.Fatal(err)
+			}
 			second := mustAcquire(t, other, "job")
 			if first.Err() == nil {
 				t.Error("the lock has two holders")
@@ -72,16 +76,10 @@ func TestRestart_ServerWithTheLocksDelaysNothing(t *testing.T) {
 			return err == nil && lease.Release(t.Context()) == nil
 		})
 	}
-	lowerFloor := func(t *testing.T, server *redistest.Server, l *lock.Locker) { // so that the next acquisition looks for a restart
-		if err := server.Admin().Set(t.Context(), l.FloorKey(), 1, time.Hour).Err(); err != nil {
-			t.Fatal(err)
-		}
-	}
 
 	t.Run("append-only file", func(t *testing.T) {
 		server := redistest.Start(t, "--appendonly", "yes", "--appendfsync", "always")
 		l := connectedLocker(t, server.Client(t), lock.Options{})
-		lowerFloor(t, server, l)
 		server.Kill(t)
 		server.StartAgain(t)
 		mustNotWait(t, l)
@@ -91,7 +89,6 @@ func TestRestart_ServerWithTheLocksDelaysNothing(t *testing.T) {
 		proxy := redistest.NewProxy(t, primary.Addr())
 		l := connectedLocker(t, primary.Client(t, func(o *redis.Options) { o.Addr = proxy.Addr() }), lock.Options{})
 		replica := primary.Replica(t)
-		lowerFloor(t, primary, l)
 		replica.CatchUp(t)
 		primary.Kill(t)
 		if err := replica.Admin().Do(t.Context(), "replicaof", "no", "one").Err(); err != nil {

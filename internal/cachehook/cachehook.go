@@ -23,8 +23,10 @@ type Client interface {
 	// caches of the client that have tags, and those that are created later. Authoritative caches return ErrUnavailable.
 	Suspend(caches []Cache, tagged bool) (resume func())
 	// LimitAges is like Suspend, but only makes the entries expire in this process once they are older than Config.DegradedTTL. It
-	// does not apply to authoritative or hidden caches.
-	LimitAges(caches []Cache, tagged bool) (resume func())
+	// does not apply to authoritative or hidden caches. It reports whether the feed with the name had no limit before.
+	LimitAges(feed string, caches []Cache, tagged bool) (began bool)
+	// UnlimitAges undoes LimitAges, also that of an earlier feed with the name, and reports whether there was a limit.
+	UnlimitAges(feed string) (ended bool)
 	// WatchReloads makes Client.Check report the caches whose entries are invalidated constantly.
 	WatchReloads()
 	// Verify implements cachetest.Verify. An entry that differs is a problem unless it is invalidated within grace.

@@ -107,9 +107,14 @@ func New(source Source, config Config) (*Feed, error) {
 // of its caches again when they are older than [cache.Config].DegradedTTL.
 func (f *Feed) Run(ctx context.Context) (err error) {
 	defer func() {
-		if err != nil {
-			err = fmt.Errorf("feed %s: %w", f.config.Name, err)
+		switch {
+		case err == nil:
+			f.unlimitAges()
+			return
+		case err != errRunning:
+			f.limitAges() // in case the caller ignores the error
 		}
+		err = fmt.Errorf("feed %s: %w", f.config.Name, err)
 	}()
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
@@ -119,7 +124,7 @@ func (f *Feed) Run(ctx context.Context) (err error) {
 	defer f.end()
 	defer f.closeCheckpoints()
 	f.lapse.watch()
-	defer func() { f.lapse.stop(err != nil) }()
+	defer f.lapse.stop()
 	unobserve, err := f.observe()
 	if err != nil {
 		return err
@@ -133,12 +138,14 @@ func (f *Feed) Run(ctx context.Context) (err error) {
 	return errors.Join(err, unobserve())
 }
 
+var errRunning = errors.New("already running")
+
 // begin validates the rules and freezes them until end.
 func (f *Feed) begin(stop context.CancelFunc) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.stop != nil {
-		return errors.New("already running")
+		return errRunning
 	}
 	if err := errlist.Join(f.errs...); err != nil {
 		return err

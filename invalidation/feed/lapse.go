@@ -1,6 +1,7 @@
 package feed
 
 import (
+	"slices"
 	"sync"
 	"time"
 
@@ -18,7 +19,6 @@ type lapse struct {
 	mu      sync.Mutex
 	started time.Time   // guarded by mu; of Run
 	timer   *time.Timer // guarded by mu; runs begin; nil unless the feed is running
-	resume  []func()    // guarded by mu; one for each client during a lapse
 }
 
 // watch must be called when Run starts.
@@ -31,6 +31,10 @@ func (l *lapse) watch() {
 
 // observe handles a report of the source. A backlog counts from the start of Run.
 func (l *lapse) observe(p Progress) {
+	missesChanges := slices.ContainsFunc(p.Findings, isError)
+	if missesChanges {
+		return
+	}
 	ended := l.postpone(p)
 	if ended {
 		l.feed.config.Logger.Info("nearside: the feed has caught up, so its entries are served for their whole TTL again")
@@ -45,12 +49,12 @@ func (l *lapse) postpone(p Progress) (ended bool) {
 	}
 	left := maxLapse - min(p.Lag, time.Since(l.started))
 	l.timer.Reset(left)
-	return left > 0 && p.CaughtUp && l.endLocked()
+	return left > 0 && p.CaughtUp && l.feed.unlimitAges()
 }
 
 func (l *lapse) begin() {
 	l.mu.Lock()
-	began := l.timer != nil && l.beginLocked()
+	began := l.timer != nil && l.feed.limitAges()
 	l.mu.Unlock()
 	if began {
 		l.feed.config.Logger.Warn("nearside: the feed is down or behind, so its entries are loaded again when they are older than Config.DegradedTTL; " +
@@ -58,40 +62,36 @@ func (l *lapse) begin() {
 	}
 }
 
-// stop must be called when Run returns. The limit stays if that has failed, in case the caller ignores the error.
-func (l *lapse) stop(failed bool) {
+// stop undoes watch.
+func (l *lapse) stop() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.timer.Stop()
 	l.timer = nil
-	if failed {
-		l.beginLocked()
-	} else {
-		l.endLocked()
-	}
 }
 
-func (l *lapse) beginLocked() (began bool) {
-	if len(l.resume) > 0 {
-		return false
-	}
-	for client := range l.feed.clients {
-		caches, tagged := l.feed.targetsIn(client, isOwnRule)
+// limitAges reports whether any cache had no limit before.
+func (f *Feed) limitAges() (began bool) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for client := range f.clients {
+		caches, tagged := f.targetsIn(client, isOwnRule)
 		if len(caches) > 0 || tagged {
-			l.resume = append(l.resume, hook.Of(client).LimitAges(caches, tagged))
+			began = hook.Of(client).LimitAges(f.config.Name, caches, tagged) || began
 		}
 	}
-	return len(l.resume) > 0
+	return began
 }
 
 // isOwnRule reports whether the application has added a rule. Wrapped functions watch their feed themselves.
 func isOwnRule(r *rule) bool { return r.declaration == nil }
 
-func (l *lapse) endLocked() (ended bool) {
-	for _, resume := range l.resume {
-		resume()
+// unlimitAges reports whether any cache had a limit.
+func (f *Feed) unlimitAges() (ended bool) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for client := range f.clients {
+		ended = hook.Of(client).UnlimitAges(f.config.Name) || ended
 	}
-	ended = len(l.resume) > 0
-	l.resume = nil
 	return ended
 }

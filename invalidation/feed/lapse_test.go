@@ -83,7 +83,11 @@ func TestLapse_EntriesAreReloadedUntilTheFeedHasCaughtUp(t *testing.T) {
 			return client
 		},
 	}
-	for fault, progress := range map[string]*feed.Progress{"no login": nil, "behind": {Active: true, CaughtUp: true, Lag: time.Hour}} {
+	for fault, progress := range map[string]*feed.Progress{
+		"no login":         nil,
+		"behind":           {Active: true, CaughtUp: true, Lag: time.Hour},
+		"skipping a table": {Findings: []cache.Finding{{Severity: cache.SeverityError}}},
+	} {
 		for name, open := range clients {
 			t.Run(fault+"/"+name, func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) { testLapse(t, open(t), progress) })
@@ -148,12 +152,36 @@ func TestLapse_StandingByDoesNotCount(t *testing.T) {
 		l := newLapsing(t)
 		rows := l.open(cachetest.NewRedis(t).Open(cache.Config{}), "rows", l.load, cache.Policy{})
 		feed.Keys(l.feed, "t", rows, byID)
-		l.progress.Store(&feed.Progress{Lag: 2 * time.Second})
+		l.progress.Store(&feed.Progress{Lag: 2 * time.Second, Hazards: []cache.Finding{{Severity: cache.SeverityError}}})
 		feedtest.Run(t, l.feed)
 		l.expect("at first", rows, 0)
 		l.version.Store(1)
 		time.Sleep(10 * time.Minute)
 		l.expect("later", rows, 0)
+	})
+}
+
+func TestLapse_OfAnInvalidFeedEndsWithItsSuccessor(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLapsing(t)
+		rows := l.open(cachetest.NewRedis(t).Open(cache.Config{}), "rows", l.load, cache.Policy{})
+		invalid := newLapsing(t).feed
+		feed.Keys(invalid, "t", rows, byID)
+		feed.Keys(invalid, "", rows, byID)
+		if err := invalid.Run(t.Context()); err == nil {
+			t.Fatal("the feed has run")
+		}
+		l.expect("at first", rows, 0)
+		l.version.Store(1)
+		time.Sleep(5 * time.Second)
+		l.expect("without a feed", rows, 1)
+
+		feed.Keys(l.feed, "t", rows, byID)
+		l.progress.Store(&feed.Progress{CaughtUp: true})
+		feedtest.Run(t, l.feed)
+		l.version.Store(2)
+		time.Sleep(time.Minute)
+		l.expect("with its successor", rows, 1)
 	})
 }
 

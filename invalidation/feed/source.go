@@ -71,5 +71,5 @@ type Progress struct {
 	Lag      time.Duration   // age of the oldest unprocessed change, across calls of Stream; see [Backlog]
 	Held     int64           // bytes that the source retains for the feed
 	Findings []cache.Finding // problems to report through cache.Client.Check
-	Hazards  []cache.Finding // those that miss no change, so that even an error leaves Stats.Current true
+	Hazards  []cache.Finding // those that miss no change or end with a deploy, so that even an error is no failure of the feed
 }

@@ -25,8 +25,9 @@ func (s *session) watch(ctx context.Context, polled func()) error {
 		}
 		identities, _ := s.tables.Load().checkColumns(s.to) // setup has returned the errors
 		findings := slices.Concat(state.findings(s.slot), identities, s.tables.Load().ambiguousNames())
+		hazards := s.hazards(state)
 		if reader := s.reader.Load(); reader != nil && !s.reads.Load() {
-			findings = append(findings, *reader)
+			hazards = append(hazards, *reader)
 		}
 		for _, problem := range poller.problems {
 			findings = append(findings, cache.Finding{
@@ -39,7 +40,7 @@ func (s *session) watch(ctx context.Context, polled func()) error {
 			followsAll := !s.late.Load() && len(poller.problems) == 0
 			standingBy := !s.reads.Load() && s.uncovered.Load()
 			caughtUp := s.backlog.CaughtUp(began) && followsAll && !standingBy
-			s.to.Report(feed.Progress{Active: s.reads.Load(), Lag: lag, CaughtUp: caughtUp, Held: state.held(), Findings: findings, Hazards: s.hazards(state)})
+			s.to.Report(feed.Progress{Active: s.reads.Load(), Lag: lag, CaughtUp: caughtUp, Held: state.held(), Findings: findings, Hazards: hazards})
 		}
 		polled()
 		if err := pause(ctx, 2*pollInterval); err != nil {

@@ -9,6 +9,7 @@ local sent = tonumber(ARGV[5]) -- a server time before the command was sent
 local restartDelay = tonumber(ARGV[6]) -- the milliseconds for which a server that has lost its locks grants none; see restart.go
 local firstServers = ARGV[7] -- the run IDs of those to which that does not apply, or '' if they are unknown
 local lockerAge = tonumber(ARGV[8]) -- in milliseconds
+local longestRestartDelay = 71 -- seconds, including the resolution of the uptime
 
 local t = now()
 local function uptime() -- a lower bound, or -1 if the caller has to check it
@@ -42,31 +43,32 @@ if sent > t or t - sent >= late or at >= sent then return {'late', fence, 0, t} 
 local up = uptime()
 if minUptime ~= '' and up ~= -1 and up <= tonumber(minUptime) then return {'restarted', rejectInTransit(t), 0, t} end
 
--- Reports whether the server has started within restartDelay, and has neither replicated nor replayed its locks. The second result
--- is whether it may have been running when the locker was created.
-local function recentRestart(hasFloor)
-  local info = restartDelay > 0 and redis.pcall('INFO', 'server')
-  local seconds = type(info) == 'string' and string.match(info, 'uptime_in_seconds:(%d+)')
-  if not seconds or (seconds - 1) * 1000 >= restartDelay then return false end
+-- Reports whether a server that has started some seconds ago may have lost a lock whose holder is still working.
+local function hasRestarted(info, seconds)
+  if restartDelay == 0 or (seconds - 1) * 1000 >= restartDelay then return false end
+  local isFirst = string.find(firstServers, string.match(info, 'run_id:(%w+)') or '', 1, true)
+  local mayBeFirst = firstServers == '' and (seconds + 1) * 1000 > lockerAge
+  if isFirst or mayBeFirst then return false end
   info = redis.call('INFO', 'default')
   local promoted = string.find(info, 'total_net_repl_input_bytes:[1-9]')
-  local replayed = hasFloor and string.find(info, 'aof_enabled:1', 1, true)
-  local isFirst = string.find(firstServers, string.match(info, 'run_id:(%w+)') or '', 1, true)
-  return not promoted and not replayed, isFirst or firstServers == '' and (seconds + 1) * 1000 > lockerAge
+  local replayed = string.find(info, 'aof_base_size:[1-9]')
+  return not promoted and not replayed
 end
 
--- The floor is raised a second ahead, so that few acquisitions have to write it, or to look for a restart.
+-- The floor is raised a second ahead, so that few acquisitions have to write it, or to look for a restart. It stays lower while any
+-- caller may have to wait.
 fence = math.max(fence + 1, t)
 local floor = tonumber(redis.call('GET', floorKey) or 0) or 0
 local raisesFloor = floor < t + 500000
-local restarted, exempt
-if raisesFloor then restarted, exempt = recentRestart(floor > 0) end
-if restarted and not exempt then return {'restarted', rejectInTransit(t), 0, t} end
+local info = raisesFloor and redis.pcall('INFO', 'server')
+local seconds = type(info) == 'string' and tonumber(string.match(info, 'uptime_in_seconds:(%d+)'))
+if seconds and hasRestarted(info, seconds) then return {'restarted', rejectInTransit(t), 0, t} end
+local isYoung = seconds and seconds <= longestRestartDelay
 if floor > t + 1000000 then -- the clock was set back
   fence = math.max(fence, floor + 1)
   redis.call('SET', floorKey, digits(fence), 'PX', digits(hour))
-elseif raisesFloor then -- after a restart, the next caller must look too
-  redis.call('SET', floorKey, digits(t + (restarted and 400000 or 1000000)), 'PX', digits(hour))
+elseif raisesFloor then
+  redis.call('SET', floorKey, digits(t + (isYoung and 400000 or 1000000)), 'PX', digits(hour))
 end
 remember(fence, caller, t, ttlMillis)
 redis.call('SET', lockKey, format(caller, fence, ttlMillis, 'held'), 'PX', ttlMillis)

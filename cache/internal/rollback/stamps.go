@@ -3,6 +3,7 @@ package rollback
 import (
 	"context"
 	_ "embed"
+	"maps"
 	"slices"
 	"strconv"
 	"time"
@@ -126,7 +127,7 @@ func (r *Repairer) stampAll(ctx context.Context, key, server string, caches []*C
 		for i, c := range some {
 			switch reply[1+i] {
 			case stamped:
-				c.stamps[key] = next
+				c.noteStamp(key, next)
 			case unchecked:
 				if doubts[c] == nil {
 					doubts[c] = new(doubt)
@@ -144,13 +145,25 @@ func (r *Repairer) stampCommand(ctx context.Context, key string, next stamp, cac
 	for _, c := range caches {
 		life := next.at.Sub(c.engine.Tiers.Pending.Horizon())
 		vouches := ""
-		if c.stamps[key].server != "" {
+		if c.vouchesOn(key, next.server) {
 			vouches = "1"
 		}
 		keys = append(keys, StampKey(key, c.engine.Name))
 		args = append(args, transport.Millis(life+stampMargin), vouches)
 	}
 	return stampsScript.CommandOf(ctx, keys, args...)
+}
+
+func (c *Cache) noteStamp(key string, s stamp) {
+	c.stamps[key] = s
+	c.stampedOn[s.server] = s.at
+	maps.DeleteFunc(c.stampedOn, func(_ string, at servertime.Client) bool { return s.at.Sub(at) > stampMargin })
+}
+
+// vouchesOn reports whether this process has stamped the cache at a key or on a server. A resharding gives a server another key,
+// which may have an old stamp.
+func (c *Cache) vouchesOn(key, server string) bool {
+	return c.stamps[key].server != "" || c.stampedOn[server] != 0
 }
 
 // settle invalidates the caches that need it.

@@ -3,12 +3,16 @@ package topology
 import (
 	"encoding/binary"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/go-nearside/nearside/cache"
+	"github.com/go-nearside/nearside/cache/internal/keys"
+	"github.com/go-nearside/nearside/cache/internal/rollback"
 	. "github.com/go-nearside/nearside/cache/internal/suite"
 	"github.com/go-nearside/nearside/internal/dev/redistest"
+	"github.com/go-nearside/nearside/internal/slot"
 )
 
 // In these tests the server changes, and a process that starts afterwards has to find out whether another has checked the data.
@@ -135,5 +139,30 @@ func TestStamps_WithoutEvidenceNothingChanges(t *testing.T) {
 			mustHave(t, s.sessions, intactKeys, len(intactKeys))
 			mustRead(t, s.rows, intactKeys[0], V0, cache.TierRedis)
 		})
+	}
+}
+
+// The key of the marks follows the lowest slot of a node, so a resharding can bring back one that has not been stamped since a restart.
+func TestStamps_ReshardingEmptiesNothing_Long(t *testing.T) {
+	t.Parallel()
+	d, cluster := clusterDeployment(t)
+	s := d.open(t)
+	setAll(t, s.sessions, intactKeys)
+	AwaitStamps(t, s.client, d.nodes())
+
+	node := cluster.NodeFor(slot.Tag(0))
+	stamp := rollback.StampKey(keys.MarksKey(d.namespace, slot.Tag(1)), "sessions")
+	MustDo(t, node.Admin().Set(t.Context(), stamp, "earlier 1", time.Hour).Err())
+	moveKeys, finish := cluster.Move(t, slot.Tag(0))
+	moveKeys(node.Admin().ClusterGetKeysInSlot(t.Context(), 0, 100).Val()...)
+	finish()
+
+	var stored string
+	Eventually(t, "a look at the old stamp", func() bool {
+		stored = node.Admin().Get(t.Context(), stamp).Val()
+		return stored != "earlier 1"
+	})
+	if strings.HasPrefix(stored, "earlier") {
+		t.Errorf("the process waits for a survivor: %s", stored)
 	}
 }
