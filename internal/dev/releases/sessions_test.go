@@ -13,6 +13,7 @@ func repairTogether(t *testing.T, release, bin string) {
 	for name, test := range map[string]func(*fleet){
 		"it accepts a replay of the current code": func(f *fleet) { f.replayFor(today, release) },
 		"the current code accepts its replay":     func(f *fleet) { f.replayFor(release, today) },
+		"it counts as a survivor":                 func(f *fleet) { f.surviveFor(release, today) },
 		"its lost logout is noticed":              func(f *fleet) { f.emptyForLogoutOf(release, today) },
 		"it notices a lost logout":                func(f *fleet) { f.emptyForLogoutOf(today, release) },
 		"its lost login ends no session":          func(f *fleet) { f.keepAfterLoginOf(release, today) },
@@ -95,6 +96,30 @@ func (f *fleet) replayFor(oldRelease, youngRelease string) {
 	f.end(young)
 	if got, _ := old.call("count intact"); got != "1" {
 		f.t.Errorf("%s sessions are left, and the younger process has logged %s", got, young.log)
+	}
+}
+
+// surviveFor lets only a process of a release that keeps no stamps outlive the server.
+func (f *fleet) surviveFor(release, stamping string) {
+	admin := f.redis.Admin()
+	isStamped := func() bool {
+		id := admin.InfoMap(f.t.Context(), "server").Item("Server", "run_id")
+		stamps := admin.Keys(f.t.Context(), "*:checked:*").Val()
+		return id != "" && len(stamps) == 1 && strings.HasPrefix(admin.Get(f.t.Context(), stamps[0]).Val(), id)
+	}
+	survivor := f.startSessions(release, 1)
+	earlier := f.startSessions(stamping, 2)
+	redistest.Eventually(f.t, "a stamp", isStamped)
+	f.end(earlier)
+	f.awaitMarks(1)
+	f.loseLogout(survivor)
+	f.restartRedis(survivor)
+
+	later := f.startSessions(stamping, 2)
+	redistest.Eventually(f.t, "a new stamp", isStamped)
+	f.await(later, "count removed", "0")
+	if got, _ := later.call("count intact"); got != "1" {
+		f.t.Errorf("%s sessions are left, and the later process has logged %s", got, later.log)
 	}
 }
 
