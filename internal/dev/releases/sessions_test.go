@@ -111,8 +111,8 @@ func (f *fleet) surviveFor(release, stamping string) {
 	earlier := f.startSessions(stamping, 2)
 	redistest.Eventually(f.t, "a stamp", isStamped)
 	f.end(earlier)
-	f.awaitMarks(1)
 	f.loseLogout(survivor)
+	f.awaitMarks(1) // which shows the loss
 	f.restartRedis(survivor)
 
 	later := f.startSessions(stamping, 2)
