@@ -223,9 +223,9 @@ func (p *placeholders) accept(ctx context.Context, fills []*Fill) {
 	p.apply(ctx, swaps)
 }
 
-// HandOff omits the values that no other process can use, and those for which none waits.
+// HandOff omits the values that were loaded under a placeholder, because no process waits for them.
 func (p *placeholders) HandOff(ctx context.Context, fills []*Fill) {
-	fills = slices.DeleteFunc(slices.Clone(fills), func(f *Fill) bool { return f.LocalOnly || f.hasPlaceholder() })
+	fills = slices.DeleteFunc(slices.Clone(fills), (*Fill).hasPlaceholder)
 	if len(fills) > 0 {
 		p.Store.HandOff(ctx, fills)
 	}

@@ -90,3 +90,26 @@ func TestPlaceholders_WritesUseLeasesButNoVersions(t *testing.T) {
 	s.redis.Deletes.Wait(time.Minute)
 	equal(t, "the commands, which release the writer's lease", s.commands(), "script")
 }
+
+// A lease request can find a placeholder that no read has seen. Extending it after an invalidation would make the values and
+// dependent entries that belong to it current again.
+func TestPlaceholders_InvalidatedOneIsNotRestored(t *testing.T) {
+	for name, invalidated := range map[string]bool{"unchanged": false, "invalidated": true} {
+		s := newTestStore(t, nil)
+		p := WithPlaceholders(s.redisStore, false, time.Hour, func() uint64 { return 0 })
+		r := s.read("k")
+		s.put("k", func(f *frame.Frame) {
+			f.Placeholder, f.Compact, f.Payload = true, true, ""
+			f.LoadedAt = s.now()
+		})
+		p.Lease(t.Context(), LeaseToRead, []*Request{r})
+		s.is(r, StateFound, name).RejectPlaceholder()
+		if invalidated {
+			s.lose("k")
+		}
+
+		p.Lease(t.Context(), LeaseToRead, []*Request{r})
+		equal(t, name+": the placeholder is granted", r.State == StateGranted, !invalidated)
+		equal(t, name+": it is stored", s.exists("k"), !invalidated)
+	}
+}

@@ -20,13 +20,23 @@ type Request struct {
 	Epoch    uint64 // entries with a lower one are invalid; 0 until it is known
 	// Cutoff, if it is exact, belongs to a pending delete. Read then finds only entries that the delete spares.
 	Cutoff Cutoff
+	// AwaitedInVain means that a load for which the request has waited has ended with a value that only its own process can use.
+	AwaitedInVain bool
 	Lookup
 
-	stored      string        // the bytes at Physical as of the last read, for Swap
+	stored      string        // the bytes at Physical as of the last read or lease request that returned them, for Swap
 	exists      bool          // they are known; otherwise the key was absent or is not a string
 	nodeDecides bool          // about the expiry of an entry; see redis_node_time.go
 	companionOf uint64        // see redis_companion.go
 	awaited     []frame.Token // see redis_handoff.go
+}
+
+// noteStored records what a reply has shown at the request's key, unless that is the key of a companion.
+func (r *Request) noteStored(raw string, exists bool) {
+	if !r.IsCompanion() {
+		r.stored = raw
+		r.exists = exists
+	}
 }
 
 // State is what a store knows about a key.

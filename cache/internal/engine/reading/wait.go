@@ -120,8 +120,10 @@ func (r *resolver) recheck(g *group, flights []*flight, all bool, waited time.Du
 	}
 
 	for _, f := range r.lease(g, missed) {
-		// If the holder's entry was outdated, an inner key may change faster than this one loads.
-		if f.State == store.StateLeased && !f.outdated {
+		// If the holder's entry was outdated, an inner key may change faster than this one loads. If its value could
+		// not be shared, the same is likely for the next holder.
+		nextLoadHelps := !f.outdated && !f.AwaitedInVain
+		if f.State == store.StateLeased && nextLoadHelps {
 			waiting = append(waiting, f)
 		} else {
 			toLoad = append(toLoad, f)

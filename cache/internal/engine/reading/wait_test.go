@@ -56,6 +56,22 @@ func TestWait_GetsTheResultOfARevokedLeaseWithoutKeepingIt(t *testing.T) {
 	})
 }
 
+// Otherwise the waiters of a key that changes faster than it loads would load it in turn.
+func TestWait_EndsIfTheResultOfARevokedLeaseCannotBeShared(t *testing.T) {
+	Run(t, func(t *testing.T, w *World) {
+		f, h := newFixture(t, w), holdLeases(w, "k")
+		w.Write("k", "v")
+		call := f.start("k")
+		h.Lose("k")
+		holdLeases(w, "k")
+		fill := h.Fill(h.leases["k"], "unshared", func(fill *store.Fill) { fill.LocalOnly = true })
+		h.Store.HandOff(t.Context(), []*store.Fill{fill})
+		w.Sleep(minPoll)
+		Equal(t, "the read has returned", call.Done(), true)
+		f.is(call.Result(), "v from loader, wait")
+	})
+}
+
 func TestWait_EndsWithALoadWithoutTheLease(t *testing.T) {
 	hedging := func(s *Setup) { s.Policy.Hedge = true }
 	for name, test := range map[string]struct {
