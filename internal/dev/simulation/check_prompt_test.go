@@ -63,7 +63,8 @@ func (k *checker) healthyLimit(c *call) time.Duration {
 		return writeTrips*trip + groupCommit
 	}
 	levels, loads := 1, loadsPerLevel
-	if c.mode != ordinary { // it may first join a load that turns out to be too old
+	limitsAge := !k.config.hasBus() && !k.config.OpenLocal && k.policy.LocalTTL < k.config.MaxQuery
+	if c.mode != ordinary || limitsAge && len(c.keys) > 1 { // it may first join a load that turns out to be too old
 		loads++
 	}
 	if c.mayBeUncached() { // after the cached read of shadow mode, it may wait for a load and share the next one

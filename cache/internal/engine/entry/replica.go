@@ -53,7 +53,8 @@ func (l *LagCheck) CheckKeys(ctx context.Context) (recent bool) {
 	for i := range l.keys {
 		key := &l.keys[i]
 		tagsPending := c.Kind.Tagged && c.Client.Tags.Pending.Any()
-		if key.degraded || key.item.DeletePending || tagsPending { // a marker cannot be read, or has yet to be written
+		markerUnwritten := key.item.DeletePending || key.item.Unwritable || tagsPending
+		if key.degraded || markerUnwritten {
 			key.expireWith(c.Now().Add(c.Policy.ReplicaLag))
 			recent = true
 			continue

@@ -1,6 +1,7 @@
 package topology
 
 import (
+	"context"
 	"log/slog"
 	"testing"
 	"time"
@@ -60,6 +61,25 @@ func TestRefusedWrites_AreAnOutage(t *testing.T) {
 			Eventually(t, "the recovery is logged", func() bool { return log.Count("reads use Redis again") > 0 })
 			Eventually(t, "Redis is used again", func() bool { got, _ := strict.Get(t.Context(), "k"); return got == V2 })
 		})
+	}
+}
+
+// A server that refuses writes has no lag markers, so their absence does not show that the replica has a row.
+func TestRefusedWrites_SendLoadsToThePrimaryDatabase(t *testing.T) {
+	redistest.Slow(t)
+	t.Parallel()
+	w := NewWorldOn(t, redistest.Start(t))
+	client := w.Instance(t, WithHeartbeat(FastHeartbeat)).Client
+	isRecent := func(ctx context.Context, _ cache.Mode) (bool, error) { return cache.RecentlyInvalidated(ctx), nil }
+	c := MustNew(t, client, "recent", cache.Single(isRecent), cache.Policy{TTL: time.Hour, ReplicaLag: time.Minute})
+
+	w.Server.Config(t, "min-replicas-to-write", "1")
+	Eventually(t, "the refusal is noticed", func() bool { return client.Stats().OpenBreakers == 1 })
+	for _, mode := range []cache.Mode{cache.ModeOn, cache.ModeShadow, cache.ModeOff} {
+		MustDo(t, c.SetMode(mode))
+		if recent, err := c.Get(t.Context(), mode); !recent || err != nil {
+			t.Errorf("in mode %v, RecentlyInvalidated returned %v, %v", mode, recent, err)
+		}
 	}
 }
 
