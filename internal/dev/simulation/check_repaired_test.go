@@ -226,7 +226,9 @@ func (k *checker) mayNeedGiveUp(f *step, g giveUp) bool {
 		failsDirectly := c.overlaps(beforeLoss) && (c.err != nil || c.start < startup)
 		return failsDirectly || k.retryMayFail(c, beforeLoss)
 	})
-	return mayHaveGap || !slices.ContainsFunc(k.processes, func(p *process) bool {
+	// Without server IDs, a process replays its removals after each reconnect, and that can time out too.
+	replayMayFail := k.config.Anonymous && k.faultDuring(beforeLoss, func(other *step) bool { return other.action == flaky })
+	return mayHaveGap || replayMayFail || !slices.ContainsFunc(k.processes, func(p *process) bool {
 		return p.life.start+startup < sinceMark.start && !disturbed(p) && !disturbed(g.process)
 	})
 }
