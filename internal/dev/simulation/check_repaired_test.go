@@ -132,7 +132,7 @@ func (s *suspect) repairedAfterReboot() time.Duration {
 	for _, f := range s.faults {
 		lost := f.wentBack() && f.lossSpan().overlaps(s.invalidation.call.span)
 		invalidates := f.action == restart || name.hasLoader()
-		if !lost || !invalidates || slices.ContainsFunc(s.processes, func(p *process) bool { return p.life.start < f.at }) {
+		if !lost || !invalidates || !s.killedAll(f) {
 			continue
 		}
 		stamped := f.at - f.loss - repairGrace - time.Second
@@ -145,6 +145,19 @@ func (s *suspect) repairedAfterReboot() time.Duration {
 		}
 	}
 	return everything
+}
+
+// killedAll reports whether every process was killed in the time that a fault loses, and was replaced only after it had begun.
+func (k *checker) killedAll(f *step) bool {
+	for _, p := range k.processes {
+		killed := slices.ContainsFunc(k.faults, func(other *step) bool {
+			return other.action == kill && other.affects(p.slot) && f.lossSpan().overlaps(span{other.at, other.at}) && other.end() > f.at
+		})
+		if !killed {
+			return false
+		}
+	}
+	return true
 }
 
 // checkLossReports checks that each report has a cause.
