@@ -216,7 +216,8 @@ func (p *process) sample() (count uint64, breakerOpen bool) {
 	}
 	p.w.locked(func() {
 		refused := slices.ContainsFunc(p.w.faults, func(f *step) bool {
-			return f.action == refuse && f.at < p.w.now() && p.w.now() < f.end()+recovery
+			// Three marks whose replies are lost look like paused writes.
+			return f.is(refuse, flaky) && f.affects(p.slot) && f.at < p.w.now() && p.w.now() < f.end()+recovery
 		})
 		if refused && stats.OpenBreakers > 0 { // calls do not try such a server, and so meet no error
 			p.outageSamples++
