@@ -198,7 +198,7 @@ func TestBatch_BrokenConnectionKeepsReceivedReplies_Long(t *testing.T) {
 	}
 	server, cut := redistest.Shared(t), &connCutter{}
 	rdb := server.Client(t, func(o *redis.Options) { o.Dialer, o.DialerRetries, o.MaxRetries = cut.dial, 1, -1 })
-	client := Open(t, rdb, cache.Config{Namespace: namespace, ReadBudget: Patience, WriteBudget: Patience})
+	client := Open(t, rdb, Patient(cache.Config{Namespace: namespace}))
 	rows := MustNew(t, client, "case", loader, cache.Policy{TTL: time.Hour, LocalTTL: cache.Off})
 	MustDo(t, rows.SetMany(ctx, values))
 	raw, err := server.Admin().Get(ctx, PhysicalKey(t, rows, keys[0])).Result()
