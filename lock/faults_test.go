@@ -33,7 +33,7 @@ func TestAcquire_RetryAfterLostReplyKeepsLock(t *testing.T) {
 			proxy := redistest.NewProxy(t, server.Addr())
 			l := newLocker(t, server.Client(t, through(proxy)), lock.Options{})
 			mustRelease(t, mustAcquire(t, l, "warm")) // loads the scripts
-			proxy.DropReply(1, "evalsha", keepOpen)
+			proxy.DropReply(1, "{job}", keepOpen)
 			lease, err := l.TryAcquire(t.Context(), "job")
 			if err != nil {
 				t.Fatal(err)

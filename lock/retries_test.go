@@ -52,7 +52,8 @@ func TestFlight_ReleasesAfterLostAcquireReplies(t *testing.T) {
 	redistest.Eventually(t, "the lock is released", func() bool { return proxy.Stats().Dropped == 2 && len(heldLocks(t, server)) == 0 })
 }
 
-// loseReply is a hook that loses the reply to the first command after which when returns true.
+// loseReply is a hook that loses the reply to the first command for the lock "job" after which when returns true. It ignores the
+// commands that a new locker sends in the background.
 type loseReply struct {
 	when func() bool
 	err  error // replaces the reply; io.EOF by default
@@ -70,12 +71,13 @@ func (h *loseReply) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.Pr
 }
 
 func (h *loseReply) after(err error, cmds ...redis.Cmder) error {
-	if len(cmds) == 0 || !strings.HasPrefix(cmds[0].Name(), "eval") || h.lost.Load() || !h.when() {
+	i := slices.IndexFunc(cmds, func(cmd redis.Cmder) bool { return strings.Contains(cmd.String(), "{job}") })
+	if i < 0 || h.lost.Load() || !h.when() {
 		return err
 	}
 	h.lost.Store(true)
-	cmds[0].SetErr(cmp.Or(h.err, io.EOF))
-	return cmds[0].Err()
+	cmds[i].SetErr(cmp.Or(h.err, io.EOF))
+	return cmds[i].Err()
 }
 
 func TestFree_RetrySparesTheSuccessor(t *testing.T) {
