@@ -38,6 +38,9 @@ func TestAcquire_RetryAfterLostReplyKeepsLock(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+			if dropped := proxy.Stats().Dropped; dropped != 1 {
+				t.Errorf("%d replies were lost, want 1", dropped)
+			}
 			_, fence, _ := l.Keys("job")
 			if got := server.Admin().Get(t.Context(), fence).Val(); len(got) < 16 || got[:16] != fmt.Sprint(lease.Fence()) {
 				t.Errorf("the lease has fence %d, but Redis has %q", lease.Fence(), got)
