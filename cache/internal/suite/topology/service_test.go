@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -13,6 +14,7 @@ import (
 	"github.com/go-nearside/nearside/cache"
 	. "github.com/go-nearside/nearside/cache/internal/suite"
 	"github.com/go-nearside/nearside/internal/dev/redistest"
+	"github.com/go-nearside/nearside/internal/transport"
 )
 
 // deployment is a topology whose data can be taken back to a snapshot.
@@ -111,6 +113,28 @@ type service struct {
 func (d *deployment) open(t *testing.T) *service { return d.openOn(t, d.client(t, new(dialGate), 0)) }
 
 func (d *deployment) openOn(t *testing.T, rdb redis.UniversalClient) *service {
+	s := d.subscribe(t, rdb)
+	AwaitMarks(t, s.client)
+	return s
+}
+
+// openWithoutMarks returns a service whose marks are denied, so that it can only suspect a loss.
+func (d *deployment) openWithoutMarks(t *testing.T) *service {
+	rdb := d.nodes()[0].Client(t)
+	rdb.AddHook(Interceptor(func(cmd redis.Cmder) error {
+		isMark := slices.ContainsFunc(StringArgs(cmd), func(arg string) bool {
+			return strings.Contains(arg, ":marks:") && strings.HasSuffix(arg, "}")
+		})
+		if isMark {
+			return transport.ScriptError("NOPERM injected")
+		}
+		return nil
+	}))
+	return d.subscribe(t, rdb)
+}
+
+// subscribe returns a service whose bus is live, but that may have no marks yet.
+func (d *deployment) subscribe(t *testing.T, rdb redis.UniversalClient) *service {
 	s := &service{log: new(redistest.Log)}
 	s.client = Open(t, rdb, cache.Config{
 		Namespace: d.namespace, ReadBudget: 2 * time.Second, WriteBudget: 2 * time.Second, Heartbeat: 500 * time.Millisecond,
@@ -121,7 +145,6 @@ func (d *deployment) openOn(t *testing.T, rdb redis.UniversalClient) *service {
 	s.revoked = MustNew[string, string](t, s.client, "revoked", nil, cache.Denying(time.Hour))
 	s.undeclared = MustNew[string, string](t, s.client, "undeclared", nil, cache.Authoritative(time.Hour))
 	Eventually(t, "a live bus", s.client.Bus().Live)
-	AwaitMarks(t, s.client)
 	return s
 }
 
@@ -142,6 +165,11 @@ func (d *deployment) goBack(t *testing.T, services ...*service) {
 func awaitReplay(t *testing.T, client *cache.Client) {
 	t.Helper()
 	AwaitMarks(t, client)
+	awaitConfirmations(t, client)
+}
+
+func awaitConfirmations(t *testing.T, client *cache.Client) {
+	t.Helper()
 	for _, c := range client.Caches() {
 		Eventually(t, "the replay of "+c.Name(), func() bool { return c.Stats().UnconfirmedKeys == 0 })
 	}
