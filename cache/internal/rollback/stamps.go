@@ -90,6 +90,7 @@ func (r *Repairer) checkServers(ctx context.Context) {
 		})
 		r.stampAll(ctx, key, server, due, doubts)
 	}
+	maps.DeleteFunc(doubts, func(_ *Cache, d *doubt) bool { return !d.overdue })
 	r.settle(ctx, doubts)
 
 	for key, server := range servers {
@@ -104,14 +105,16 @@ func (r *Repairer) checkServers(ctx context.Context) {
 	}
 }
 
-// doubt describes a cache for which no survivor has vouched.
+// doubt describes a cache for which no survivor has vouched. It is settled on all of its primaries at once, because an
+// invalidation covers the whole cluster.
 type doubt struct {
 	primaries    []string
+	overdue      bool // on one of them, the wait has ended
 	fromSnapshot bool // one of them has restarted from a snapshot
 	settled      bool
 }
 
-// stampAll runs the script for caches, and adds those that are unchecked to doubts. It leaves failures to the next round.
+// stampAll runs the script for caches, and adds those that it has not stamped to doubts. It leaves failures to the next round.
 func (r *Repairer) stampAll(ctx context.Context, key, server string, caches []*Cache, doubts map[*Cache]*doubt) {
 	for some := range slices.Chunk(caches, stampsPerScript) {
 		next := stamp{server: server, at: r.Client.Clock.Now(), losses: r.losses.Load()}
@@ -128,11 +131,12 @@ func (r *Repairer) stampAll(ctx context.Context, key, server string, caches []*C
 			switch reply[1+i] {
 			case stamped:
 				c.noteStamp(key, next)
-			case unchecked:
+			case awaited, unchecked:
 				if doubts[c] == nil {
 					doubts[c] = new(doubt)
 				}
 				doubts[c].primaries = append(doubts[c].primaries, key)
+				doubts[c].overdue = doubts[c].overdue || reply[1+i] == unchecked
 				doubts[c].fromSnapshot = doubts[c].fromSnapshot || reply[0] == 1
 			}
 		}

@@ -7,12 +7,15 @@ import (
 	"testing"
 	"time"
 
+	"github.com/redis/go-redis/v9"
+
 	"github.com/go-nearside/nearside/cache"
 	"github.com/go-nearside/nearside/cache/internal/keys"
 	"github.com/go-nearside/nearside/cache/internal/rollback"
 	. "github.com/go-nearside/nearside/cache/internal/suite"
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 	"github.com/go-nearside/nearside/internal/slot"
+	"github.com/go-nearside/nearside/internal/transport"
 )
 
 // In these tests the server changes, and a process that starts afterwards has to find out whether another has checked the data.
@@ -70,6 +73,36 @@ func TestStamps_RestartWithoutASurvivorUndoesNoLogout(t *testing.T) {
 		later, _ := d.openStamped(t)
 		mustHave(t, later.sessions, intactKeys, len(intactKeys))
 	})
+}
+
+// The wait for a survivor ends on each node at another time. A second emptying would undo the logins since the first.
+func TestStamps_RestartOfAClusterEmptiesACacheOnce(t *testing.T) {
+	redistest.Slow(t)
+	t.Parallel()
+	d, _ := clusterDeployment(t)
+	d.rebootAfterRemovals(t)
+	s := d.open(t)
+
+	var key string
+	var fields []string
+	var admin *redis.Client
+	for _, node := range d.nodes() {
+		admin = node.Admin()
+		key = admin.Keys(t.Context(), "*:checked:sessions").Val()[0]
+		id := transport.InfoField(admin.Info(t.Context(), "server").Val(), "run_id")
+		Eventually(t, "a look at the old stamp", func() bool {
+			fields = strings.Fields(admin.Get(t.Context(), key).Val())
+			return slices.Contains(fields, id)
+		})
+	}
+	foundLongAgo := strings.Join(fields[:len(fields)-1], " ") + " 1"
+	MustDo(t, admin.Set(t.Context(), key, foundLongAgo, redis.KeepTTL).Err())
+
+	AwaitStamps(t, s.client, d.nodes())
+	mustHave(t, s.sessions, removedKeys, 0)
+	if n := s.log.Count("this cache is emptied"); n != 1 {
+		t.Errorf("the sessions were emptied %d times:\n%s", n, s.log)
+	}
 }
 
 func TestStamps_AppendOnlyFileKeepsTheSessions(t *testing.T) {
