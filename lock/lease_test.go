@@ -20,8 +20,8 @@ func TestLease_Lifecycle(t *testing.T) {
 	if lease.Name() != "job" || lease.Err() != nil || lease.Context().Err() != nil || lease.Fence() == 0 {
 		t.Errorf("%+v", lease)
 	}
-	if until := lease.ValidUntil().Sub(began); until < 9*time.Second || until > 10*time.Second {
-		t.Errorf("valid for %v, with a TTL of 10 s", until)
+	if until := lease.ValidUntil(); until.Sub(began) < 9*time.Second || time.Until(until) > 10*time.Second {
+		t.Errorf("valid for %v, with a TTL of 10 s", until.Sub(began))
 	}
 	if _, err := b.TryAcquire(t.Context(), "job"); true {
 		is(t, err, lock.ErrBusy)

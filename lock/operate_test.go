@@ -53,9 +53,15 @@ func TestFree_RemovesLockReportedByLook(t *testing.T) {
 }
 
 func TestLease_TTLCanBeSetPerLock(t *testing.T) {
+	redistest.Slow(t)
 	l := newLocker(t, redistest.Shared(t).Client(t), lock.Options{RenewEvery: lock.Off})
-	short, err := l.TryAcquireTTL(t.Context(), "short", 50*time.Millisecond)
-	mustNil(t, err)
+	short, err := l.TryAcquireTTL(t.Context(), "short", 2*time.Second)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if left := time.Until(short.ValidUntil()); left > 2*time.Second {
+		t.Errorf("two seconds end in %v", left)
+	}
 	long, err := l.AcquireTTL(t.Context(), "long", time.Hour)
 	mustNil(t, err)
 	if left := time.Until(long.ValidUntil()); left < 59*time.Minute {
