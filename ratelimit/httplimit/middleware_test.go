@@ -28,7 +28,7 @@ func TestMain(m *testing.M) { redistest.Run(m) }
 func serve(t *testing.T, server *redistest.Server, policy ratelimit.Policy, o httplimit.Options) string {
 	t.Helper()
 	limiter, err := ratelimit.New(server.Client(t), "http", ratelimit.Options{
-		Namespace: t.Name(), Budget: 5 * time.Second, OnFailure: policy, Logger: slog.New(slog.DiscardHandler),
+		Namespace: server.Prefix(t), Budget: 5 * time.Second, OnFailure: policy, Logger: slog.New(slog.DiscardHandler),
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -338,7 +338,8 @@ func TestAddress_UntrustedProxyIsReportedOnce(t *testing.T) {
 // TestMiddleware_NestedLimitsAreBothReported checks that nested middlewares both appear in the headers, and
 // that a handler can reject a request with its own response or the default one.
 func TestMiddleware_NestedLimitsAreBothReported(t *testing.T) {
-	l, err := ratelimit.New(redistest.Shared(t).Client(t), t.Name(), ratelimit.Options{Budget: 5 * time.Second})
+	shared := redistest.Shared(t)
+	l, err := ratelimit.New(shared.Client(t), "nested", ratelimit.Options{Namespace: shared.Prefix(t), Budget: 5 * time.Second})
 	if err != nil {
 		t.Fatal(err)
 	}
