@@ -31,6 +31,7 @@ func TestRetry_SparesALaterValueAfterASlowSampleOfTheClock(t *testing.T) {
 
 			disconnect()
 			MustBe(t, fail(t, a), cache.ErrUnconfirmed)
+			time.Sleep(time.Second) // a retry knows the time of its call only to within a round trip
 			MustDo(t, b.Set(t.Context(), "k", V2))
 			proxy.Refuse(false)
 			Eventually(t, "the retry", func() bool { return a.Stats().UnconfirmedKeys == 0 })
