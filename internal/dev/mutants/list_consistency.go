@@ -164,6 +164,11 @@ var consistencyMutants = []mutant{
 		test:  "TestStamps_RestartWithoutASurvivorUndoesNoLogout$",
 	},
 	{
+		name:  "stamps: each node of a cluster empties a cache",
+		edits: []edit{{"cache/internal/rollback/stamps.go", "case awaited, unchecked:", "case unchecked:"}},
+		test:  "TestStamps_RestartOfAClusterEmptiesACacheOnce$",
+	},
+	{
 		name:  "stamps: the marks of v0.7.0 are ignored",
 		edits: []edit{{"cache/internal/rollback/stamps.lua", "unstamped > tonumber(stampedAt)", "false"}},
 		test:  "TestStamps_WithoutEvidenceNothingChanges$",
