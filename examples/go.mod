@@ -11,7 +11,7 @@ require (
 	github.com/chromedp/chromedp v0.25.3
 	github.com/gin-gonic/gin v1.13.0
 	github.com/glebarez/sqlite v1.11.0
-	github.com/go-nearside/nearside v0.0.0-20270110080819-06c017201ea5
+	github.com/go-nearside/nearside v0.0.0-20270110124217-b0ab6bca24e9
 	github.com/go-nearside/nearside/invalidation/pgfeed v0.0.0-00010101000000-000000000000
 	github.com/jackc/pgx/v5 v5.14.1
 	github.com/prometheus/client_golang v1.25.0

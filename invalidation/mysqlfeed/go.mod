@@ -6,7 +6,7 @@ replace github.com/go-nearside/nearside => ../..
 
 require (
 	github.com/go-mysql-org/go-mysql v1.18.0
-	github.com/go-nearside/nearside v0.0.0-20270110080819-06c017201ea5
+	github.com/go-nearside/nearside v0.0.0-20270110124217-b0ab6bca24e9
 	github.com/go-sql-driver/mysql v1.11.0
 	github.com/klauspost/compress v1.21.1
 	github.com/redis/go-redis/v9 v9.24.1

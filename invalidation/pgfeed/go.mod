@@ -6,7 +6,7 @@ replace github.com/go-nearside/nearside => ../..
 
 require (
 	github.com/alicebob/miniredis/v2 v2.41.0
-	github.com/go-nearside/nearside v0.0.0-20270110080819-06c017201ea5
+	github.com/go-nearside/nearside v0.0.0-20270110124217-b0ab6bca24e9
 	github.com/jackc/pglogrepl v0.0.0-20251213150135-2e8d0df862c1
 	github.com/jackc/pgx/v5 v5.14.1
 	github.com/redis/go-redis/v9 v9.24.1

@@ -9,7 +9,7 @@ replace (
 )
 
 require (
-	github.com/go-nearside/nearside v0.0.0-20270110080819-06c017201ea5
+	github.com/go-nearside/nearside v0.0.0-20270110124217-b0ab6bca24e9
 	github.com/go-nearside/nearside/invalidation/kafkafeed v0.0.0-00010101000000-000000000000
 	github.com/go-nearside/nearside/invalidation/pgfeed v0.0.0-00010101000000-000000000000
 	github.com/go-sql-driver/mysql v1.11.0

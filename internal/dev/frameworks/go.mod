@@ -9,7 +9,7 @@ require (
 	github.com/XSAM/otelsql v0.44.0
 	github.com/exaring/otelpgx v0.14.0
 	github.com/gin-gonic/gin v1.13.0
-	github.com/go-nearside/nearside v0.0.0-20270110080819-06c017201ea5
+	github.com/go-nearside/nearside v0.0.0-20270110124217-b0ab6bca24e9
 	github.com/go-redis/cache/v9 v9.0.0
 	github.com/gofiber/contrib/v3/otel v1.2.3
 	github.com/gofiber/fiber/v3 v3.7.0
