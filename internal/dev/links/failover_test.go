@@ -17,6 +17,7 @@ import (
 
 	"github.com/go-nearside/nearside/cache"
 	"github.com/go-nearside/nearside/internal/dev/redistest"
+	"github.com/go-nearside/nearside/internal/transport"
 	"github.com/go-nearside/nearside/invalidation"
 	"github.com/go-nearside/nearside/lock"
 	"github.com/go-nearside/nearside/ratelimit"
@@ -249,6 +250,24 @@ func TestFailover_ProcessThatOnlyReadsLeavesTheDemotedPrimary(t *testing.T) {
 	}
 }
 
+// withoutInfo is a hook that refuses INFO before it takes a connection.
+type withoutInfo struct{}
+
+func (withoutInfo) DialHook(next redis.DialHook) redis.DialHook { return next }
+
+func (withoutInfo) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
+	return next
+}
+
+func (withoutInfo) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
+	return func(ctx context.Context, cmd redis.Cmder) error {
+		if cmd.Name() == "info" {
+			return transport.ScriptError("NOPERM injected")
+		}
+		return next(ctx, cmd)
+	}
+}
+
 // A renewal cannot close the connections that the application is using, or all that MinIdleConns has opened.
 func TestFailover_ConnectionsThatTheRenewalMissesAreAvoided(t *testing.T) {
 	for name, test := range map[string]struct {
@@ -267,6 +286,7 @@ func TestFailover_ConnectionsThatTheRenewalMissesAreAvoided(t *testing.T) {
 				o.Addr, o.PoolSize, o.Limiter = e.proxy.Addr(), 20, counter
 				test.options(t, e, o)
 			})
+			rdb.AddHook(withoutInfo{}) // while a poll for evictions has the idle connection, a command dials the new primary
 			_, sessions := openSessions(t, rdb, cache.Off)
 			must(t, sessions.Set(ctx, "token", "Ada"))
 			release := use(t, rdb, test.inUse)
